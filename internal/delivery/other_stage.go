@@ -18,11 +18,20 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
-//go:embed sql/first_stage_row.sql
-var firstStageRowSQL string
+var (
+	//go:embed sql/first_stage_row.sql
+	firstStageRowSQL string
+	//go:embed sql/first_stage_end.sql
+	firstStageEndSQL string
+)
 
-// lookupsAtOnce limits a topic's searches for rows of the first stage. With Batch, hundreds of messages arrive together.
-const lookupsAtOnce = 4
+const (
+	// lookupsAtOnce limits a topic's searches for rows of the first stage. With Batch, hundreds of messages arrive together.
+	lookupsAtOnce = 4
+
+	// fewDerived is how many rows with a derived id are read to find a partition's last one. With more, each record is looked up.
+	fewDerived = 1000
+)
 
 // useSecondStageRow makes the UUID the id of the event's row, if that row is this record's. It asks once for each delivery.
 func (t *NoTransaction) useSecondStageRow(d *Delivery) error {
@@ -42,10 +51,23 @@ func (t *NoTransaction) useSecondStageRow(d *Delivery) error {
 	return nil
 }
 
-// firstStageRows is a Subscription's search for rows of the first stage. A consumer without any asks once whenever it gets a partition.
+// firstStageRows is a Subscription's search for rows of the first stage. Whenever it gets a partition, it asks where those rows end.
+// Later records need no search, because no other process reads the partition.
 type firstStageRows struct {
 	asking Permits
-	absent sync.Map // partition → event.Stopping of the assignment during which the consumer had no such row
+	ends   sync.Map // partition → firstStageEnd
+}
+
+// firstStageEnd is the highest offset of a partition that may have a row with a derived id, or -1.
+type firstStageEnd struct {
+	assignment <-chan struct{} // the event.Stopping during which that holds
+	offset     int64
+}
+
+func (r *firstStageRows) end(partition int32, assignment <-chan struct{}) (offset int64, known bool) {
+	stored, _ := r.ends.Load(partition)
+	end, ok := stored.(firstStageEnd)
+	return end.offset, ok && end.assignment == assignment
 }
 
 // chooseID gives an event_id to a message that is KnownByUUID.
@@ -66,13 +88,17 @@ func (s *Subscription) chooseID(msg *message.Message) error {
 func (s *Subscription) findFirstStageRow(ctx context.Context, payload []byte) (id string, err error) {
 	record, located := Locate(ctx)
 	search, assignment := &s.firstStage, event.Stopping(ctx)
-	if known, _ := search.absent.Load(record.Partition); !located || known == any(assignment) {
+	if end, known := search.end(record.Partition, assignment); !located || known && record.Offset > end {
 		return "", nil
 	}
 	if err := search.asking.take(ctx); err != nil {
 		return "", err
 	}
 	defer search.asking.give()
+	end, known := search.end(record.Partition, assignment) // another search may have found it meanwhile
+	if known && record.Offset > end {
+		return "", nil
+	}
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
 	record.Topic = s.topic // watermill-kafka's subscriber leaves that to the router
@@ -85,7 +111,14 @@ func (s *Subscription) findFirstStageRow(ctx context.Context, payload []byte) (i
 	case found:
 		return id, nil
 	case !hasAny && assignment != nil:
-		search.absent.Store(record.Partition, assignment)
+		search.ends.Store(record.Partition, firstStageEnd{assignment, -1})
+	case !known && assignment != nil:
+		err = postgres.QueryRow(ctx, s.settler.DB, postgres.Statement(firstStageEndSQL, s.settler.Schema),
+			s.config.Name, s.topic, record.Partition, fewDerived).Scan(&end)
+		if err != nil {
+			return "", failure.Infrastructure("look up the last record with a derived id", err)
+		}
+		search.ends.Store(record.Partition, firstStageEnd{assignment, end})
 	}
 	return "", nil
 }
