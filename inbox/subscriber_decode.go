@@ -56,7 +56,7 @@ func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) 
 		raw.msg.SetContext(event.ContextWithDelivery(raw.msg.Context(), d))
 		return answer{}, false
 	}
-	if err = s.storeDecoded(raw, msg); err != nil {
+	if err = s.storeDecoded(raw, d, msg); err != nil {
 		s.unstored.Failed(s.logger, decodedUnstored, err, raw.logged.Fields())
 	}
 	return answer{claimed: raw, acked: err == nil, nacked: err != nil}, true
@@ -64,10 +64,14 @@ func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) 
 
 // storeDecoded gives the event a row of its own, unless it has one. The event reuses the raw row instead if its id is invalid,
 // belongs to another event, or is that row's id.
-func (s *parkedSubscription) storeDecoded(raw claimed, msg *message.Message) error {
+func (s *parkedSubscription) storeDecoded(raw claimed, d event.Delivery, msg *message.Message) error {
 	header.Unpack(msg)
 	msg.Metadata[event.UUIDKey] = msg.UUID
-	e, uuid := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata}, msg.UUID
+	e := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata}
+	otherID := msg.UUID // a record without an event_id has its UUID in one stage, and a derived id in the other
+	if otherID == e.ID {
+		otherID = event.DeriveID(d, msg.Payload)
+	}
 	if event.ValidateID(e.ID) != nil {
 		e.ID = raw.id
 	}
@@ -80,12 +84,12 @@ func (s *parkedSubscription) storeDecoded(raw claimed, msg *message.Message) err
 		if err != nil {
 			return err
 		}
-		if e.ascii || event.ValidateID(uuid) != nil {
-			uuid = ""
+		if e.ascii || event.ValidateID(otherID) != nil || otherID == raw.id {
+			otherID = ""
 		}
 		var added bool
 		err = tx.QueryRowContext(ctx, s.store.query(decodedInsertSQL),
-			append(settleArgs(e), uuid, hash[:], payload, string(headers), raw.id, raw.claim)...).Scan(&e.ID, &added)
+			append(settleArgs(e), otherID, hash[:], payload, string(headers), raw.id, raw.claim)...).Scan(&e.ID, &added)
 		if err != nil {
 			return err
 		}

@@ -46,14 +46,19 @@ func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.Handle
 			}
 			return nil, nil
 		}
-		if r.mounted {
-			h = middleware.IDFromUUID(h)
-		}
-		if c.debezium {
-			h = middleware.IDFromDebezium(h)
-		}
-		return h
+		return r.withIDs(c, h)
 	}
+}
+
+// withIDs puts the middleware in front of h that gives an event_id to the records of other producers.
+func (r *Router) withIDs(c *consumer, h message.HandlerFunc) message.HandlerFunc {
+	if r.mounted {
+		h = middleware.IDFromUUID(h)
+	}
+	if c.debezium {
+		h = middleware.IDFromDebezium(h)
+	}
+	return h
 }
 
 func isNacked(msg *message.Message) bool {

@@ -9,9 +9,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/middleware"
 )
 
 var errSlicesOfOne = errors.New("Middleware wraps one event in its transaction, so OnSlice gets one event at a time: remove it for longer slices")
@@ -32,7 +34,7 @@ type source struct {
 // which wait in the inbox. The inbox offers slices if the broker's subscriber does.
 func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, permit *transport.TopicPermit) (arriving, waiting message.Subscriber) {
 	_, scripted := subscriber.(transport.Scripted)
-	decoder := transport.DecoderOf(subscriber)
+	decoder := r.identifying(c, transport.DecoderOf(subscriber))
 	switch {
 	case scripted: // the test kit knows which middleware is its own
 		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil, nil}, source{replays, r, c, topic, false, nil, nil, nil}
@@ -41,6 +43,26 @@ func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscri
 		return source{subscriber, r, c, topic, sliced, workers, permit, nil}, source{replays, r, c, topic, sliced, workers, permit, decoder}
 	}
 	return subscriber, source{replays, r, c, topic, false, nil, nil, decoder}
+}
+
+// identifying makes decode give a replayed record the id that it would have got on its arrival. decode may be nil.
+func (r *Router) identifying(c *consumer, decode transport.Decoder) transport.Decoder {
+	if decode == nil || c.noTransaction != nil { // without a transaction, UUIDs may repeat
+		return decode
+	}
+	identify := r.withIDs(c, message.PassthroughHandler)
+	if c.usersRouter { // as in delivery.Subscription
+		identify = middleware.IDFromUUID(identify)
+	}
+	return func(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error) {
+		msg, err := decode(raw, d, noTransaction)
+		if err == nil {
+			d.Undecodable = nil
+			msg.SetContext(event.ContextWithDelivery(msg.Context(), d))
+			_, err = identify(msg)
+		}
+		return msg, err
+	}
 }
 
 // newTopicPermit returns nil if the settings let a user's handlers run at the same time, or if the subscriber cannot tell who reads a topic.

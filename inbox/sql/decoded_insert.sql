@@ -1,6 +1,6 @@
 -- Stores the event that a replayed raw record has turned out to be, in that record's place among the events of its key. If the record
--- was read again meanwhile, it may have a row under its UUID.
--- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 the event's id, $5 its UUID, $6 SHA-256 of its payload,
+-- was read again meanwhile, it may have a row under another id.
+-- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 the event's id, $5 that other id, $6 SHA-256 of its payload,
 -- $7 payload, $8 headers, $9 the id of the raw row, $10 its claim.
 -- Rows: the id of the event's row, and whether it is new. None if the raw row is no longer parked under that claim. Index: inbox_pkey.
 with limits as materialized (

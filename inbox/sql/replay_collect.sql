@@ -17,7 +17,7 @@ with seen as (
               when i.state <> 'done' then 'is ' || i.state
          end as detail
     from {{schema}}.replay_event e
-    left join {{schema}}.inbox i on i.consumer = e.consumer and i.event_id = e.event_id
+    left join lateral {{replayed_row}} i on true
    where e.replay_id = $1::uuid and e.n = any ($2::bigint[]) and e.result = 'released'
 ), written as (
   update {{schema}}.replay_event e

@@ -3,7 +3,7 @@
 select e.n, e.consumer, e.event_id,
        coalesce(case when e.result = 'released' and r.state <> 'running'
                      then coalesce((select case when i.deaths > e.deaths then 'failed' when {{took_effect}} then 'done' when {{skipped}} then 'skipped' end
-                                      from {{schema}}.inbox i where i.consumer = e.consumer and i.event_id = e.event_id), e.result)
+                                      from {{replayed_row}} i), e.result)
                      else e.result end, 'waiting'),
        coalesce(e.detail, ''), e.at
   from {{schema}}.replay r

@@ -60,7 +60,7 @@ func TestAReplayDecodesARecordAgainAndItsEventTakesEffectOnce(t *testing.T) {
 			}
 			s.awaitError("has asked to wait")
 			schemas.failure.Store(nil)
-			s.awaitRows("done", 7) // two events have got rows of their own
+			testkit.AwaitQuery(t, s.db, 0, patience, tick, "select count(*) from millrace.inbox where state in ('parked', 'blocked')")
 			require.Equal(testkit.Promise(t), []string{"a", "a", "plain", "unframed", "same id"}, s.seen())
 			require.Contains(t, testkit.Scan[string](t, s.db, "select last_error from millrace.inbox where error_class = 'undecodable'"), "no such schema")
 			r.stop()

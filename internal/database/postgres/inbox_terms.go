@@ -22,3 +22,17 @@ const (
 // Index: audit_subject_idx.
 const replayedAt = `(case when i.deaths > 0 then coalesce((select max(a.at) from {{schema}}.audit a ` +
 	`where a.subject = i.consumer || '/' || i.event_id and a.action = 'inbox.replay'), i.updated_at) end)`
+
+// A replay can turn an undecodable record into an event with a row of its own. The record's row is then done, although no handler has run.
+const (
+	// decodedAs is {{decoded_as}}. In the column stack of the record's row, it stands before the id of the event's row.
+	decodedAs = `'decoded as '`
+
+	// replayedRow is {{replayed_row}}: a subquery for the inbox row that has the result of the replay_event with the alias e. For a decoded
+	// record, that is its event's row, with deaths and rounds counted as if the replay had released that one. Index: inbox_pkey.
+	replayedRow = `(select i.consumer, i.event_id, i.topic, i.key_hash, i.state, i.skip, i.error_class, own.replay_id, ` +
+		`own.deaths + (i.event_id <> own.event_id and i.state = 'dead')::integer as deaths, i.rounds + (i.event_id <> own.event_id)::integer as rounds ` +
+		`from (select * from {{schema}}.inbox where consumer = e.consumer and event_id = e.event_id offset 0) own cross join lateral ` +
+		`(select * from {{schema}}.inbox where consumer = e.consumer and event_id = case when own.state = 'done' and starts_with(own.stack, {{decoded_as}}) ` +
+		`then substr(own.stack, length({{decoded_as}}) + 1) else own.event_id end offset 0) i)`
+)

@@ -53,7 +53,7 @@ var byIndex = Tx{Planning: ByIndex}.Settings()
 // before statement_timeout does. It is null without a statement_timeout. The SQL function mark_event has a copy of both.
 // {{handling}} turns the setting millrace.handling on until the transaction ends.
 // {{by_index}} is one column. It makes the transaction's later statements read by index, whatever the statistics say.
-// inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}} and {{replayed_at}}.
+// inbox_terms.go explains {{took_effect}}, {{skipped}}, {{owed}}, {{replayed_at}}, {{replayed_row}} and {{decoded_as}}.
 // copy_terms.go explains {{poison}}, {{dead_letter_id}} and {{id_prefix_length}}.
 // frontier_term.go explains {{frontier_holds}} and {{foreign_ids}}, and standby.go explains {{has_standby}}.
 func Statement(template, schema string) string {
@@ -61,6 +61,8 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{skipped}}", skipped)
 	template = strings.ReplaceAll(template, "{{owed}}", owed)
 	template = strings.ReplaceAll(template, "{{replayed_at}}", replayedAt)
+	template = strings.ReplaceAll(template, "{{replayed_row}}", replayedRow)
+	template = strings.ReplaceAll(template, "{{decoded_as}}", decodedAs)
 	template = strings.ReplaceAll(template, "{{frontier_holds}}", frontierHolds)
 	template = strings.ReplaceAll(template, "{{foreign_ids}}", foreignIDs)
 	template = strings.ReplaceAll(template, "{{has_standby}}", hasStandby)
