@@ -13,6 +13,9 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/migrations"
@@ -132,4 +135,45 @@ func (s *sender) tracedCopies(id string) (copies []string) {
 		}
 	}
 	return copies
+}
+
+func TestAFollowUpOfARequeuedMessageIsNoPoisonUntilItFails(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	var inGo []string
+	pass := func(topic string, msg *message.Message) *message.Message {
+		received := s.pass(topic, msg)
+		if header.IsPoison(received.Metadata, topic) {
+			inGo = append(inGo, topic)
+		}
+		return received
+	}
+	original := pass("orders", plain(t.Context(), "order"))
+	pass("wrapped", poisoned(changed(original, "second-uuid", "error and order")))
+	requeued := pass("orders", pass("poison", poisoned(original)))
+	invoice := pass("invoices", changed(requeued, "third-uuid", "invoice"))
+	pass("mails", changed(invoice, "fourth-uuid", "mail"))
+	pass("failed_invoices", invoice)
+
+	want := []string{"wrapped", "poison", "failed_invoices"}
+	require.Equal(t, want, inGo)
+	require.Equal(testkit.Promise(t), want,
+		testkit.Column[string](t, s.db, postgres.Statement("select topic from {{schema}}.outbox o where {{poison}} order by position", "millrace")))
+}
+
+func TestUnreadPoisonMessagesAreNamedAndDeadLetterRecordsAreNot(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	failed := poisoned(plain(t.Context(), "a", stock.ReasonForPoisonedKey, "refused"))
+	record := poisoned(plain(t.Context(), "a", event.IDKey, "dlq:mail:2:1", event.OriginalIDKey, "2", header.PoisonedConsumerKey, "mail"))
+	for topic, msg := range map[string]*message.Message{
+		"failed": failed, "failed.dlq": failed, "dead": record, "orders.dlq": record, "odrers": plain(t.Context(), "a"),
+	} {
+		s.publish(topic, msg)
+	}
+	testkit.Run(t, s.Pipeline)
+	require.NoError(t, s.Flush(t.Context()))
+	topics, err := eventlog.UnconsumedTopics(t.Context(), s.db, "millrace")
+	require.NoError(t, err)
+	require.Equal(t, "[failed (poison messages: 1) failed.dlq (poison messages: 1) odrers (events: 1)]", fmt.Sprint(topics))
 }

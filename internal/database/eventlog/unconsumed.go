@@ -4,6 +4,8 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -16,15 +18,30 @@ var unconsumedSQL string
 type Unconsumed struct {
 	Topic  string `json:"topic"`
 	Events int64  `json:"events"`
+	Poison bool   `json:"poison,omitempty"` // its newest events are poison messages
 }
 
-// UnconsumedAdvice follows a list of such topics.
-const UnconsumedAdvice = "Retention deletes their events. Unless only listeners read them, check the spelling in writers and consumers"
+func (u Unconsumed) String() string {
+	if u.Poison {
+		return fmt.Sprintf("%s (poison messages: %d)", u.Topic, u.Events)
+	}
+	return fmt.Sprintf("%s (events: %d)", u.Topic, u.Events)
+}
 
-func (u Unconsumed) String() string { return fmt.Sprintf("%s (events: %d)", u.Topic, u.Events) }
+// UnconsumedAdvice returns the sentences that follow a list of such topics.
+func UnconsumedAdvice(topics []Unconsumed) string {
+	var advice []string
+	if slices.ContainsFunc(topics, func(u Unconsumed) bool { return !u.Poison }) {
+		advice = append(advice, "Retention deletes their events. Unless only listeners read them, check the spelling in writers and consumers")
+	}
+	if slices.ContainsFunc(topics, func(u Unconsumed) bool { return u.Poison }) {
+		advice = append(advice, `Poison messages are failed events. They stay until a consumer reads them, or "millrace retention forget-topic" gives them up`)
+	}
+	return strings.Join(advice, ". ")
+}
 
 // UnconsumedTopics returns them sorted by name.
 func UnconsumedTopics(ctx context.Context, db postgres.Querier, schema string) ([]Unconsumed, error) {
-	return postgres.Collect(ctx, db, func(u *Unconsumed) []any { return []any{&u.Topic, &u.Events} },
+	return postgres.Collect(ctx, db, func(u *Unconsumed) []any { return []any{&u.Topic, &u.Events, &u.Poison} },
 		postgres.Statement(unconsumedSQL, schema), header.DeadLetterSuffix)
 }

@@ -12,5 +12,6 @@ const (
 	IDPrefixLength = 24
 
 	// poison is {{poison}}: header.IsPoison for an outbox row with the alias o.
-	poison = `((o.metadata ->> 'topic_poisoned' not in ('', o.topic) and o.event_id not like {{dead_letter_id}}) is true)`
+	poison = `((o.metadata ->> 'topic_poisoned' not in ('', o.topic) and o.event_id not like {{dead_letter_id}}) is true ` +
+		`and o.metadata ->> 'millrace_follow_up_on' is distinct from o.topic)`
 )

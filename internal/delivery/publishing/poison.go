@@ -22,8 +22,10 @@ const (
 // findOriginal sets the draft's original if it is a poison copy, and reports whether that event or the received copy is erased.
 //
 // A follow-up with copied metadata has the marks of a poison copy too. It differs in both UUID and payload.
-func (p *Publisher) findOriginal(d *draft) (erased bool, err error) {
+func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error) {
 	original := markedOriginal(d)
+	inherits := d.Metadata[header.PoisonedIDKey] != "" || d.Metadata[header.FollowUpKey] != ""
+	delete(d.Metadata, header.FollowUpKey)
 	delete(d.Metadata, header.PoisonedIDKey)
 	delete(d.Metadata, header.CopyPrefixKey)
 	if original == "" {
@@ -37,6 +39,9 @@ func (p *Publisher) findOriginal(d *draft) (erased bool, err error) {
 		hash := fmt.Sprintf("%x", sha256.Sum256(d.Payload))
 		same, err := queryNumber(d.Context(), postgres.Statement(samePayloadSQL, p.schema), original, d.id(), hash)
 		if err != nil || same == 0 || erasures > 0 { // no payload differs from an erased one
+			if inherits { // otherwise the caller has set the marks itself, as a poison queue that wraps its messages does
+				d.Metadata[header.FollowUpKey] = topic
+			}
 			return false, err
 		}
 	}

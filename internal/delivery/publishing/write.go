@@ -59,7 +59,7 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 	drafts := make([]*draft, 0, len(copies))
 	for _, msg := range copies {
 		d := newDraft(msg)
-		erased, err := p.findOriginal(d)
+		erased, err := p.findOriginal(topic, d)
 		if err != nil {
 			return fmt.Errorf("look up the original of a poison message: %w", err)
 		}

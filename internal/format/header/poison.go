@@ -10,6 +10,9 @@ const (
 	PoisonedIDKey = "millrace_poisoned_id"
 	// CopyPrefixKey has the IDPrefix of the copy itself, which distinguishes the copy from a message that has inherited its metadata.
 	CopyPrefixKey = "millrace_copy_prefix"
+	// FollowUpKey marks a message that has only inherited the keys of a poison copy. Its value is that message's topic, so the mark
+	// no longer applies once PoisonQueue has moved the message.
+	FollowUpKey = "millrace_follow_up_on"
 	// PoisonedTopicKey is Watermill's key for the topic on which a message has failed.
 	PoisonedTopicKey = "topic_poisoned"
 )
@@ -23,7 +26,7 @@ func WasPoisoned(metadata map[string]string) bool {
 // IsPoison reports whether a message on this topic is a poison message: it has failed on another topic, and waits here for a person or
 // a Requeuer. In SQL, use {{poison}}.
 func IsPoison(metadata map[string]string, topic string) bool {
-	return WasPoisoned(metadata) && metadata[PoisonedTopicKey] != topic
+	return WasPoisoned(metadata) && metadata[PoisonedTopicKey] != topic && (topic == "" || metadata[FollowUpKey] != topic)
 }
 
 // CopyPrefix begins the random id of each poison copy of an event. No index covers the outbox's metadata, so this lets its primary key

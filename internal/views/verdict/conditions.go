@@ -101,7 +101,7 @@ func (f *Facts) judgeUnconsumed() Result {
 	for _, topic := range f.unconsumed {
 		topics, c.lines = append(topics, topic.String()), append(c.lines, Line{"Topic has no consumer: " + topic.Topic, "lag"})
 	}
-	advice := strings.Join(topics[:min(len(topics), maxSymptoms)], ", ") + ". " + eventlog.UnconsumedAdvice
+	advice := strings.Join(topics[:min(len(topics), maxSymptoms)], ", ") + ". " + eventlog.UnconsumedAdvice(f.unconsumed)
 	c.Detail = "Nobody consumes " + advice + "."
 	return Result{fmt.Sprintf("topics without a consumer: %d, such as %s", len(topics), advice), []Concern{c}}
 }

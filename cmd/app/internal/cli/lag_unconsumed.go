@@ -22,7 +22,7 @@ func (a *app) warnOfUnconsumed(ctx context.Context, db *sql.DB, schema string, w
 		named = append(named, topic.String())
 	}
 	if len(named) > 0 {
-		a.Say("Warning: these topics have no consumer: %s. %s.", strings.Join(named, ", "), eventlog.UnconsumedAdvice)
+		a.Say("Warning: these topics have no consumer: %s. %s.", strings.Join(named, ", "), eventlog.UnconsumedAdvice(topics))
 	}
 	return topics
 }
