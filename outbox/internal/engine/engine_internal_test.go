@@ -352,3 +352,22 @@ func FuzzOutgoingOverrides(f *testing.F) {
 		}
 	})
 }
+
+func TestAWholeReadCatchesUpEvenIfItFindsAllThatWasWanted(t *testing.T) {
+	for _, result := range []ReadResult{{Whole: true}, {Whole: true, Cut: true}, {}} {
+		e := testEngine()
+		adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
+		reads(t, e, "T1")
+		p, _ := e.PlanRead()
+		require.True(t, p.CaughtUp)
+		result.Snapshot = "T2"
+		for n := range int64(p.Wanted[0]) {
+			result.Items = append(result.Items, testItem(n+1, "a"))
+		}
+		more := e.Take(p, result)
+		require.Equal(t, !result.Whole || result.Cut, more)
+		p, ok := e.PlanRead()
+		require.True(t, ok)
+		require.Equal(t, !more, p.CaughtUp)
+	}
+}

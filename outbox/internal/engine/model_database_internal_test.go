@@ -77,6 +77,7 @@ func (w *world) read(t *rapid.T) {
 		return
 	}
 	r := ReadResult{Snapshot: fmt.Sprint("T", len(w.snapshots)), Version: w.control}
+	r.Whole = p.CaughtUp && len(w.snapshots)%3 > 0 // most reads of such a plan are read_recent.sql
 	w.snapshots[r.Snapshot] = maps.Clone(w.committed)
 	pages := r.Snapshot
 	if p.DrainSnapshot != "" {
@@ -115,7 +116,7 @@ func (w *world) read(t *rapid.T) {
 					i.Late = true
 					late = append(late, i)
 				}
-			case w.committed[e.tx] && got < p.Wanted[n] && (p.Upto[n] == Unbounded || e.position <= p.Upto[n] && !w.away(e.position)):
+			case w.committed[e.tx] && (r.Whole || got < p.Wanted[n]) && (p.Upto[n] == Unbounded || e.position <= p.Upto[n] && !w.away(e.position)):
 				got++
 				fresh = append(fresh, i)
 			}

@@ -37,6 +37,7 @@ type ReadResult struct {
 	Late     int     // number of late events that exist, at most MaxLate
 	Searched int64   // a page of late events has searched only up to this position; 0 = to the end
 	Cut      bool    // events were dropped because memory was short
+	Whole    bool    // the read has ignored Wanted, and found every committed event
 	Items    []*Item
 
 	LastTimer  int64 // the last id that a timer has taken; 0 if unknown
@@ -259,7 +260,7 @@ func (e *Engine) takeAll(p ReadPlan, r ReadResult) (more bool) {
 				to.Position = max(to.Position, i.Position)
 			}
 		}
-		exhausted := fresh < p.Wanted[n] && !r.Cut // everything up to the window was looked at
+		exhausted := (r.Whole || fresh < p.Wanted[n]) && !r.Cut // everything up to the window was looked at
 		if exhausted && p.Upto[n] != Unbounded {
 			to.Position = max(to.Position, min(p.reach(n, r), r.Visible(n)))
 			if l.ResumeTo > 0 || l.Topic != "" {

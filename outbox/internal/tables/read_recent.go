@@ -67,7 +67,7 @@ func (r Reader) PlanRecent(p engine.ReadPlan) func(ctx context.Context) (engine.
 				claims[lanes[shard]-1] = a.Claims[k]
 			}
 		}
-		a.Claims = claims
+		a.Claims, a.Whole = claims, true
 		for _, i := range a.Items {
 			if i.Late {
 				a.Late++
