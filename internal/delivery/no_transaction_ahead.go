@@ -75,7 +75,7 @@ func (m *memory) useAnswer(d *Delivery, own transport.Waiting) (known bool, wort
 		p.used++
 		return true, 0
 	}
-	return false, min(2*p.used+1, maxAside)
+	return false, min(2*p.used+4, maxAside)
 }
 
 // expectAnswers replaces the partition's answers before their SELECT begins, so that changes during that SELECT reach them.

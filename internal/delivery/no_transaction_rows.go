@@ -29,7 +29,7 @@ import (
 var insertHandledSQL string
 
 const (
-	// rowTime is how long a row waits for those of the events behind it.
+	// rowTime is how long a row waits for those of later events.
 	rowTime = 50 * time.Millisecond
 	// maxAside is how many events of a partition may wait for their rows while another one is handled.
 	maxAside = 99
@@ -93,13 +93,13 @@ func (t *NoTransaction) storeRow(d *Delivery) (err error) {
 	return nil
 }
 
-// join adds the row to the next statement, which is due at once unless more events wait. It returns nil if the row must go alone.
+// join adds the row to the next statement, which is due at once unless more events may follow. It returns nil if the row must go alone.
 func (t *NoTransaction) join(d *Delivery) *gather.Member[owedRow] {
 	n, due := d.noTx, time.Now()
 	if n.position == nil || !n.position.Claim(d.Message) {
 		return nil
 	}
-	if n.position.Queue.AnyBehind() {
+	if n.position.Queue.MayFollow() {
 		due = due.Add(rowTime)
 	}
 	return t.rows.Join(d.ctx, d.event.ID, d.owedRow(), n.before, due)

@@ -36,8 +36,8 @@ func (p *KeyPosition) Claim(msg *message.Message) bool {
 
 // Queue has the records that wait behind a message, in the subscriber's memory.
 type Queue interface {
-	// AnyBehind reports whether a record waits.
-	AnyBehind() bool
+	// MayFollow reports whether a record waits, or the partition has room for more.
+	MayFollow() bool
 	// Behind returns the first of those records, up to most.
 	Behind(most int) []Waiting
 }

@@ -35,11 +35,11 @@ func (q *queue) head() (pending, transport.Aside) {
 	return *q.records[0], q.last
 }
 
-// AnyBehind implements transport.Queue.
-func (q *queue) AnyBehind() bool {
+// MayFollow implements transport.Queue.
+func (q *queue) MayFollow() bool {
 	q.partition.mu.Lock()
 	defer q.partition.mu.Unlock()
-	return len(q.records) > 1
+	return len(q.records) > 1 || !q.partition.full && !q.partition.stopped
 }
 
 // Behind implements transport.Queue.
