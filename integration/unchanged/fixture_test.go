@@ -14,6 +14,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -42,6 +44,7 @@ type service struct {
 	name, topic string
 	log         *watermill.CaptureLoggerAdapter
 	store       *inbox.Store
+	tracer      pgx.QueryTracer // of later replicas; may be nil
 
 	mu   sync.Mutex
 	runs []string // the payloads
@@ -97,6 +100,13 @@ type replica struct {
 func (s *service) replica() *replica {
 	s.t.Helper()
 	r := &replica{db: testkit.Open(s.t, testkit.Driver(s.t), s.dsn+"&application_name=service"), router: message.NewDefaultRouter(watermill.NopLogger{})}
+	if s.tracer != nil {
+		config, err := pgx.ParseConfig(s.dsn)
+		require.NoError(s.t, err)
+		config.Tracer = s.tracer
+		r.db = stdlib.OpenDB(*config)
+		s.t.Cleanup(func() { require.NoError(s.t, r.db.Close()) })
+	}
 	r.db.SetMaxIdleConns(8)
 	var err error
 	r.Pipeline, err = pipeline.New(r.db, s.config, s.log)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
@@ -175,4 +176,22 @@ func TestADeadLetterThatIsPutBackIsDoneOnlyAfterTheRowsBeforeIt(t *testing.T) {
 	testkit.Never(t, func() bool { return s.rows("done") > 23 }, time.Second, tick, "the later event has its row first")
 	allow()
 	s.awaitRows("done", 25)
+}
+
+func TestRowsShareCommitsWithoutABacklogAndAStopStoresThemAll(t *testing.T) {
+	t.Parallel()
+	const events = 150
+	s, handled := newService(t, "kafka"), make(chan *message.Message, 1)
+	r := s.start(handlers.ConsumerConfig{}, func(msg *message.Message) error {
+		handled <- msg
+		return nil
+	})
+	client := testkit.Client(t, kgo.ProducerLinger(0))
+	for _, uuid := range series("a", 0, events) {
+		require.NoError(t, client.ProduceSync(t.Context(), record(s.topic, uuid, uuid)).FirstErr())
+		await(t, testkit.Receive(t, handled).Acked(), "the router's ack")
+	}
+	r.stop()
+	require.Equal(testkit.Promise(t), events, s.rows("done"))
+	require.Less(t, testkit.Scan[int](t, s.db, "select count(distinct xid) from millrace.inbox"), events*3/4)
 }

@@ -1,9 +1,14 @@
 package unchanged_test
 
 import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -55,4 +60,45 @@ func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
 	require.Equal(t, 4, testkit.Scan[int](t, s.db, "select count(*) from millrace.inbox where event_id like 'derived:%'"), "0.9.0 looks for these")
 	readAll(secondStage, "f")
 	require.Zero(t, s.rows("dead"))
+}
+
+// searches counts the statements that look for derived ids.
+type searches struct{ atomic.Int32 }
+
+func (s *searches) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	if strings.Contains(query.SQL, "'derived:~'") {
+		s.Add(1)
+	}
+	return ctx
+}
+
+func (*searches) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestTheSecondStageSearchesOnlyUpToTheLastRowOfTheFirst(t *testing.T) {
+	t.Parallel()
+	for otherRows, statements := range map[int]int32{0: 4, 1001: 24} {
+		t.Run(fmt.Sprint(otherRows, " other rows"), func(t *testing.T) {
+			t.Parallel()
+			s, counted := newService(t, "kafka"), new(searches)
+			var records []*kgo.Record
+			for _, uuid := range series("a", 0, 23) {
+				records = append(records, record(s.topic, uuid, uuid))
+			}
+			testkit.Produce(t, records[:3]...)
+			r := firstStage(s, handlers.ConsumerConfig{}, nil)
+			s.awaitRows("done", 3)
+			r.stop()
+			testkit.Exec(t, s.db, "delete from millrace.inbox where kafka_offset = 0") // a gap is not the end
+			testkit.Exec(t, s.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
+				select $1, 'derived:!' || n, 'done', 'other', '' from generate_series(1, $2::int) n`, s.name, otherRows)
+			testkit.Commit(t, s.name, s.topic, 0)
+			testkit.Produce(t, records[3:]...)
+
+			s.tracer = counted
+			secondStage(s, handlers.ConsumerConfig{}, nil)
+			s.eventually("the last record is handled", func() bool { return s.runsOf("a-22") > 0 })
+			require.Equal(testkit.Promise(t), append([]string{"a-0"}, series("a", 3, 23)...), s.seen()[3:])
+			require.Equal(t, statements, counted.Load())
+		})
+	}
 }

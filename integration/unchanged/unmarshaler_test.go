@@ -2,6 +2,7 @@ package unchanged_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -56,4 +58,54 @@ func TestAReplayThatDecodesRecognisesTheSameCopiesAsADelivery(t *testing.T) {
 	}
 	s.awaitRows("done", 6) // two events have got rows of their own
 	require.ElementsMatch(testkit.Promise(t), []string{"poison", "poison", "dead letter"}, s.seen())
+}
+
+// replayAll replays the dead letters, and returns how many have succeeded and failed.
+func (s *service) replayAll() []int {
+	s.t.Helper()
+	job, err := s.store.BeginReplay(s.t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: s.name}}}, operator)
+	require.NoError(s.t, err)
+	replayer, err := inbox.NewReplayer(s.db, inbox.ReplayerConfig{}, nil)
+	require.NoError(s.t, err)
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	job, err = replayer.Drive(ctx, job.ID)
+	require.NoError(s.t, err)
+	return []int{job.Done, job.Failed}
+}
+
+func TestADecodedRecordIsKnownByItsUUIDAndItsReplayHasTheHandlersResult(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	schemas := s.withRegistry(errAway)
+	testkit.Produce(t, record(s.topic, "1", "#resent"), record(s.topic, "2", "#refused"), record(s.topic, "3", "unframed"))
+	secondStage(s, quickPark(), func(msg *message.Message) error {
+		if string(msg.Payload) == "refused" {
+			return event.Permanent(errNotYet)
+		}
+		return nil
+	})
+	s.awaitRows("dead", 3)
+	schemas.failure.Store(nil)
+	testkit.Produce(t, record(s.topic, "1", "#resent"))
+	s.awaitRows("done", 1)
+	require.Equal(t, []int{2, 1}, s.replayAll())
+	require.ElementsMatch(testkit.Promise(t), []string{"resent", "refused", "unframed"}, s.seen())
+}
+
+func TestAReplayInTheSecondStageKnowsARecordThatTheFirstHasReadAgain(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	schemas := s.withRegistry(errAway)
+	testkit.Produce(t, record(s.topic, "1", "#a"))
+	for _, state := range []string{"dead", "done"} {
+		r := firstStage(s, quickPark(), nil)
+		s.awaitRows(state, 1)
+		r.stop()
+		schemas.failure.Store(nil)
+		testkit.Commit(t, s.name, s.topic, 0)
+	}
+	secondStage(s, quickPark(), nil)
+	require.Equal(t, []int{1, 0}, s.replayAll())
+	require.Equal(testkit.Promise(t), []string{"a"}, s.seen())
 }
