@@ -231,7 +231,7 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case err != nil:
-		c.explain(p, err)
+		p.Data = usertext.Shorten(c.explain(p, err), slices.Concat(slices.Collect(maps.Values(r.Form))...))
 		c.render(w, "problem", p)
 	case p.redirect != "":
 		w.Header().Set("Location", p.redirect) // http.Redirect would resolve it against the stripped path
@@ -272,7 +272,7 @@ func (c *console) admit(w http.ResponseWriter, r *http.Request, to route, p *pag
 	}
 	for key, values := range r.Form {
 		if text := strings.Join(values, " "); !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
-			return refusal{http.StatusBadRequest, fmt.Sprintf("%q must be UTF-8 text without NUL.", key)}
+			return refusal{http.StatusBadRequest, usertext.Quote(key) + " must be UTF-8 text without NUL."}
 		}
 	}
 	p.posted = r.PostForm
@@ -295,20 +295,21 @@ func (c *console) fill(ctx context.Context, to route, p *page) error {
 	}
 }
 
-// explain turns the page into one that describes the error.
-func (c *console) explain(p *page, err error) {
+// explain turns the page into one that describes the error, and returns its text.
+func (c *console) explain(p *page, err error) (text string) {
 	var refused refusal
 	switch {
 	case errors.As(err, &refused):
-		p.status, p.Data, p.Live = refused.status, refused.text, false
+		p.status, text, p.Live = refused.status, refused.text, false
 	case errors.Is(err, inbox.ErrNotFound):
-		p.status, p.Data, p.Live = http.StatusNotFound, err.Error()+". Check the id; retention may also have deleted it.", false
+		p.status, text, p.Live = http.StatusNotFound, err.Error()+". Check the id; retention may also have deleted it.", false
 	default:
-		p.status, p.Data = http.StatusServiceUnavailable, "The database could not be read: "+err.Error()+`. Run "millrace doctor" to find the cause.`
+		p.status, text = http.StatusServiceUnavailable, "The database could not be read: "+err.Error()+`. Run "millrace doctor" to find the cause.`
 		if !errors.Is(err, context.Canceled) {
 			c.config.Logger.Error("A console page cannot be read", err, watermill.LogFields{"page": p.Title})
 		}
 	}
+	return text
 }
 
 func (c *console) render(w http.ResponseWriter, name string, p *page) {

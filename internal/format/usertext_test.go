@@ -3,8 +3,10 @@ package format_test
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 	_ "time/tzdata"
@@ -131,4 +133,11 @@ func FuzzYAML(f *testing.F) {
 			require.Positive(t, line)
 		}
 	})
+}
+
+func TestShortenCutsOnlyOversizeInputAndKeepsTheRemedy(t *testing.T) {
+	long, id := strings.Repeat("a\tü ", 1000), strings.Repeat("b", 255)
+	short := usertext.Shorten(fmt.Sprintf("%s and %q and %s: try again", long, long, id), []string{"", id, long})
+	require.Less(t, len(short), 600)
+	require.Regexp(t, `^a.*\.\.\. +and "a.*\.\.\. ?" and b{255}: try again$`, short)
 }

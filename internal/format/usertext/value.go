@@ -221,6 +221,21 @@ func Word(text string) string { return strings.ToLower(strings.TrimSpace(text)) 
 // Name returns the name of a setting as a Word, with underscores for hyphens.
 func Name(text string) string { return strings.ReplaceAll(Word(text), "-", "_") }
 
+// maxEcho is the longest input that a message repeats whole. It exceeds every name and id, and a usual path.
+const maxEcho = 500
+
+// Shorten cuts each oversize input that a message repeats, whether plainly or in quotes. The rest of the message stays.
+func Shorten(message string, inputs []string) string {
+	for _, input := range inputs {
+		if input = strings.TrimSpace(input); len(input) > maxEcho {
+			quoted, short := strconv.Quote(input), Quote(input)
+			message = strings.ReplaceAll(message, quoted[1:len(quoted)-1], short[1:len(short)-1])
+			message = strings.ReplaceAll(message, input, short[1:len(short)-1])
+		}
+	}
+	return message
+}
+
 // Quote quotes a value for a message, and shortens a long one.
 func Quote(text string) string {
 	if len(text) > maxValue {

@@ -29,7 +29,8 @@ var (
 )
 
 // unmarkTopicSQL deletes the marks and dead letters that an import wrote and nobody has changed.
-const unmarkTopicSQL = `delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}}`
+const unmarkTopicSQL = `with unmarked as (delete from {{schema}}.inbox where consumer = $1 and topic = $2 and {{imported}} returning *)
+select {{records}} from unmarked`
 
 // unfinishedSQL counts the events that a consumer has acknowledged to Kafka, and that have had no effect yet.
 const unfinishedSQL = `select count(*) from {{schema}}.inbox where consumer = $1 and topic = $2 and state in ('parked', 'blocked', 'dead')`
@@ -38,7 +39,9 @@ const unfinishedSQL = `select count(*) from {{schema}}.inbox where consumer = $1
 const importedStack = "imported from a poison topic"
 
 // onInbox fills in a statement in which {{imported}} selects the rows that an import wrote and nobody has changed.
+// {{records}} counts rows, but the two marks of a record only once.
 func (j *job) onInbox(template string) string {
+	template = strings.ReplaceAll(template, "{{records}}", "count(distinct (kafka_partition, kafka_offset, case when state = 'dead' then event_id end))")
 	return strings.ReplaceAll(j.sql(template), "{{imported}}",
 		"(state = 'done' and attempts = 0 or state = 'dead' and replays = 0 and stack is not distinct from '"+importedStack+"')")
 }
@@ -284,7 +287,7 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 		return err
 	}
 	return j.transaction().Run(ctx, j.db, func(tx *sql.Tx) (err error) {
-		if j.report.Changed, err = postgres.Affected(tx.ExecContext(ctx, j.onInbox(unmarkTopicSQL), j.consumer, j.topics[0])); err != nil {
+		if err := tx.QueryRowContext(ctx, j.onInbox(unmarkTopicSQL), j.consumer, j.topics[0]).Scan(&j.report.Changed); err != nil {
 			return err
 		}
 		if err := j.audit(ctx, tx, actionRollback, "consumer "+j.consumer, map[string]any{"topic": j.topics[0], "group": j.group, "offsets": reached}); err != nil {

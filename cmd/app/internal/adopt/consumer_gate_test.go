@@ -31,7 +31,9 @@ func TestOnlyPoisonMessagesThatNeverSucceededBecomeDeadLetters(t *testing.T) {
 		failed("ok", "mail"), failed("bad", "book"), failed("mended", "book"), failed("waiting", "book"), failed("expired", "book")))
 
 	require.Contains(t, s.run(3, s.ofConsumer("import", "--yes")...).text, "--handler", "an unread copy may be this consumer's")
-	require.Equal(t, 6, s.run(0, s.ofConsumer("import", "--handler", "book", "--yes")...).Pending, "the poison topic is forgotten at first")
+	first := s.run(0, s.ofConsumer("import", "--handler", "book", "--yes")...)
+	require.Equal(t, 6, first.Pending, "the poison topic is forgotten at first")
+	require.Equal(t, 6, first.Changed, "a record with two marks counts once")
 	require.Contains(t, s.run(3, s.ofConsumer("plan", "--poison-topic", poison)...).text, "--handler")
 	verify := s.ofConsumer("verify", "--poison-topic", poison, "--handler", "book")
 	require.Equal(t, 2, s.run(3, verify...).DeadLetters)

@@ -338,7 +338,8 @@ func (m *marking) flush(ctx context.Context) error {
 	}
 	m.marks = m.marks[:0]
 	if m.write {
-		n, err := postgres.Affected(postgres.Exec(ctx, m.db, m.sql(markSQL), m.consumer, m.topics[0], string(marks)))
+		var n int64
+		err := postgres.QueryRow(ctx, m.db, m.onInbox(markSQL), m.consumer, m.topics[0], string(marks)).Scan(&n)
 		m.report.Changed += n
 		return err
 	}

@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"regexp"
@@ -139,7 +140,7 @@ func TestEvidenceSaysWhatTheRecordsSay(t *testing.T) {
 	for _, s := range sum.Services {
 		fmt.Fprintf(&want, "| %s | %s | %.12s | %d | %d | %d |\n", s.Kafka, s.Postgres, s.Commit, s.Cases, s.Kills, s.Violations)
 	}
-	fmt.Fprintf(&want, "\nWith 95 %% confidence, fewer than %.2f %% of kills", 100*sum.Bound)
+	fmt.Fprintf(&want, "\nWith 95 %% confidence, fewer than %.2f %% of kills", math.Ceil(1e4*sum.Bound)/100)
 	if !strings.Contains(page, "---|\n"+want.String()) {
 		t.Errorf("the results in docs/reference/evidence.md must be:\n%s", &want)
 	}

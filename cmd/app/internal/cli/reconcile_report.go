@@ -129,6 +129,11 @@ func inWords(states map[string]int64) string {
 	return strings.Join(words, ", ")
 }
 
+// first returns the index of the first listed finding of a kind, or -1.
+func (r reconcileTable) first(kind string) int {
+	return slices.IndexFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind == kind })
+}
+
 // expired reports whether a consumer lacks the inbox row of an event that has expired from its topic.
 func (r reconcileTable) expired() bool {
 	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[ledger.StateExpired] > 0 })
@@ -213,10 +218,14 @@ func (r reconcileTable) show(t table.Writer) {
 		t.AppendRow(table.Row{"findings expired", r.Expired, ledger.KindExtraInTopic + " whose record is gone"})
 	}
 	if slices.ContainsFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind != ledger.KindPeerUnreachable }) {
-		if r.Broker == "" {
+		if r.Broker == "" && r.first(ledger.KindMissingInTopic) >= 0 {
 			t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", ledger.KindMissingInTopic)
 		}
-		if at := slices.IndexFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind == ledger.KindNotReceived }); at >= 0 {
+		if at := r.first(ledger.KindBehindLog); at >= 0 {
+			t.SetCaption("Deliver events that are %s with: millrace reconcile refill --consumer %s --topic %s --dry-run",
+				ledger.KindBehindLog, r.Anomalies[at].Consumer, r.Anomalies[at].Topic)
+		}
+		if at := r.first(ledger.KindNotReceived); at >= 0 {
 			t.SetCaption("Deliver events that are %s with: millrace reconcile refill --not-received --consumer %s --topic %s --dry-run",
 				ledger.KindNotReceived, r.Anomalies[at].Consumer, r.Anomalies[at].Topic)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/stuck"
@@ -77,9 +78,18 @@ func (a *App) Execute(root *cobra.Command, args []string) int {
 	case code == codeInterrupted:
 		a.Say("interrupted: stopped cleanly. %s", a.Resume)
 	case err != nil:
-		a.Say("%s: %s%s", root.Name(), err, nextStep(command, err))
+		a.Say("%s: %s%s", root.Name(), usertext.Shorten(err.Error(), withValues(args)), nextStep(command, err))
 	}
 	return code
+}
+
+// withValues returns the arguments, and the value of each that has the form --flag=value.
+func withValues(args []string) (inputs []string) {
+	for _, arg := range args {
+		_, value, _ := strings.Cut(arg, "=")
+		inputs = append(inputs, arg, value)
+	}
+	return inputs
 }
 
 // nextStep returns a line with the remedy for errors of the libraries, which know no commands or flags.

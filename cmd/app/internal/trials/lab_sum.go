@@ -281,7 +281,7 @@ func (s *labSums) bound() string {
 	if s.Bound == 0 {
 		return "No bound can be calculated."
 	}
-	return fmt.Sprintf("0 violations in %d kills: with 95 %% confidence, fewer than %.2f %% of kills violate anything (3/N).", s.Kills, 100*s.Bound)
+	return fmt.Sprintf("0 violations in %d kills: with 95 %% confidence, fewer than %.2f %% of kills violate anything (3/N).", s.Kills, math.Ceil(1e4*s.Bound)/100)
 }
 
 // section is a table with its header.
