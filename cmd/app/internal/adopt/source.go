@@ -118,7 +118,7 @@ func find(tables []source, typed string) (source, error) {
 }
 
 // errNoOffsets lets a plan continue with the other tables.
-var errNoOffsets = errors.New("name its offsets table with --offsets-table")
+var errNoOffsets = errors.New("if nobody reads it, as with a poison topic, leave it out; otherwise name its offsets table with --offsets-table")
 
 // complete gives a table its rules: those of its trigger, or else the given ones.
 func (j *job) complete(c catalog, s source, given rules) (source, error) {
