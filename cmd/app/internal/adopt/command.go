@@ -3,6 +3,8 @@
 // A table is handed over in one transaction: its pending rows move to the outbox, and a trigger sends later inserts there too.
 // A consumer is handed over by marking in the inbox every record below its group's offsets. Both steps can be repeated and
 // taken back. The guide is docs/guides/adopt.md.
+//
+// A plain table has the messages of one topic, which subscribers read directly. A forwarder's table has envelopes for any topic.
 package adopt
 
 import (
@@ -32,27 +34,36 @@ func New(a *command.App) *cobra.Command {
 the pending rows, and on Kafka checks that no key would move.
 With --consumer, counts the handled records and poison messages of a consumer.
 Only --consumer needs Kafka: a table can move with any broker.
-It changes nothing. The exit code is 3 if a problem prevents the import.`, (*job).planTables, (*job).planConsumer),
+It changes nothing. The exit code is 3 if a problem prevents the import.`, (*job).planDatabase, (*job).planPlainTables, (*job).planConsumer),
 		newStep(a, "import", "Hand a table or a consumer over to Millrace", `With --table, moves the pending rows to the outbox, and adds a trigger that sends
 later inserts there too. Old writers and the old forwarder may continue to run.
 Start a relay first. Deploy code that writes to the outbox afterwards.
 
+With --plain-tables, does that for each table that subscribers read without a
+forwarder, and takes the topic from the table's name. It names each table that it
+skips. The exit code is 4 if it stops halfway, or if a skipped table may be plain.
+--key applies to all tables, and fixed:{topic} stands for each table's own topic.
+
 With --consumer, marks the records that its group has handled in the inbox, and
-stores its poison messages as dead letters. Run it after the old consumer stops.`, (*job).importTable, (*job).importConsumer),
+stores its poison messages as dead letters. Run it after the old consumer stops.`, (*job).importTable, (*job).importPlainTables, (*job).importConsumer),
 		newStep(a, "verify", "Check that an import is complete", `Checks that a table has its trigger and no pending row, and that a relay runs.
 With --consumer, checks that the inbox has every handled record and poison message.
-It changes nothing. The exit code is 3 if it finds a problem.`, (*job).verifyTables, (*job).verifyConsumer),
+It changes nothing. The exit code is 3 if it finds a problem.`, (*job).verifyTables, (*job).verifyPlainTables, (*job).verifyConsumer),
 		newStep(a, "rollback", "Hand a table or a consumer back", `With --table, removes the trigger and moves unsent events to the old table.
 First stop the relays and all code that writes to the outbox directly.
 On PostgreSQL alone, it refuses until the consumers have finished all sent events.
 
+With --plain-tables, does that for each table that was imported as a plain one.
+
 With --consumer, checks that the old consumer can continue without repeating or
-skipping an event, and deletes the inbox rows of the import. Stop the consumer first.`, (*job).rollBackTable, (*job).rollBackConsumer),
+skipping an event, and deletes the inbox rows of the import. Stop the consumer first.`, (*job).rollBackTable, (*job).rollBackPlainTables, (*job).rollBackConsumer),
 	)
 }
 
 type flags struct {
 	table                    string
+	plainTables              bool
+	include                  []string
 	rules                    rules
 	topics, poisonTopics     []string
 	consumer, group, handler string
@@ -63,7 +74,7 @@ type flags struct {
 
 type step func(*job, context.Context) error
 
-func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step) *cobra.Command {
+func newStep(a *command.App, name, short, long string, ofTable, ofPlainTables, ofConsumer step) *cobra.Command {
 	var f flags
 	changes := name == "import" || name == "rollback"
 	cmd := &cobra.Command{
@@ -76,11 +87,15 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 			if f.consumer != "" {
 				return run(a, cmd, f, ofConsumer)
 			}
+			if f.plainTables {
+				return run(a, cmd, f, ofPlainTables)
+			}
 			return run(a, cmd, f, ofTable)
 		}),
 	}
 	set := cmd.Flags()
 	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
+	set.BoolVar(&f.plainTables, "plain-tables", false, "all tables that subscribers read without a forwarder")
 	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the topics of the table's events")
 	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
 	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: as imported, or the consumer's name)")
@@ -89,6 +104,7 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 		set.StringVar(&f.handler, "handler", "", "name of the old handler in its router (default: the consumer's name)")
 	}
 	if name == "plan" || name == "import" {
+		set.StringSliceVar(&f.include, "include", nil, "with --plain-tables, topics that your handlers read although their tables do not show it")
 		set.StringVar(&f.rules.Offsets, "offsets-table", "", "offsets table, if it does not have Watermill's default name")
 		set.StringVar(&f.rules.PlainTopic, "plain-topic", "", "the rows are messages for this topic, not envelopes of the forwarder")
 		set.StringSliceVar(&f.rules.Keys, "key", nil, "source of the record key: a metadata key, payload:FIELD or fixed:TEXT; the first one present counts")
@@ -111,25 +127,31 @@ func newStep(a *command.App, name, short, long string, ofTable, ofConsumer step)
 // check completes the flags and reports every mistake in them.
 func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	var errs []error
-	for _, list := range [][]string{f.topics, f.poisonTopics, f.rules.Keys} {
+	for _, list := range [][]string{f.topics, f.poisonTopics, f.include, f.rules.Keys} {
 		for i := range list {
 			list[i] = strings.TrimSpace(list[i])
 		}
 	}
 	f.topics, f.poisonTopics = union(f.topics), union(f.poisonTopics)
-	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.rules.topics()) {
+	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.include, f.rules.topics()) {
 		errs = append(errs, event.ValidateTopic(topic))
 	}
 	foreign, remedy := []string{"group", "handler", "poison-topic"}, "needs --consumer"
 	if f.consumer != "" {
-		foreign = []string{"table", "offsets-table", "plain-topic", "key", "allow-key-change", "lock-timeout", "wait"}
+		foreign = []string{"table", "plain-tables", "offsets-table", "plain-topic", "key", "allow-key-change", "lock-timeout", "wait"}
 		remedy = "does not go with --consumer: adopt a table and a consumer in separate commands"
 		errs = append(errs, inbox.ValidateConsumer(f.consumer))
 		if len(f.topics) != 1 {
 			errs = append(errs, errors.New("--consumer needs exactly one --topic"))
 		}
+	} else if f.plainTables {
+		foreign = append(foreign, "table", "offsets-table", "plain-topic", "topic")
+		remedy = "does not go with --plain-tables, which finds the tables and their topics itself"
 	} else if f.table == "" && (changes || f.rules.Offsets != "" || f.rules.PlainTopic != "") {
-		errs = append(errs, errors.New(`add --table or --consumer: "millrace adopt plan" lists the tables`))
+		errs = append(errs, errors.New(`add --table, --plain-tables or --consumer: "millrace adopt plan" lists the tables`))
+	}
+	if len(f.include) > 0 && !f.plainTables {
+		errs = append(errs, errors.New("--include needs --plain-tables"))
 	}
 	for _, name := range foreign {
 		if cmd.Flags().Changed(name) {

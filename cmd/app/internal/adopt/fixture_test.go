@@ -164,6 +164,7 @@ type result struct {
 	DeadLetters                  int `json:"dead_letters"`
 	LockedMS                     int `json:"locked_ms"`
 	Notes, Problems              []string
+	Skipped                      []struct{ Table, Reason string }
 
 	code int
 	text string

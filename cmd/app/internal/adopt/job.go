@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,6 +39,7 @@ type job struct {
 	admin      *ask.Admin
 	shards     int
 	report     *report
+	earlier    []source // in a dry run, the tables that the command would change before this one
 }
 
 func (j *job) sql(template string) string { return postgres.Statement(template, j.config.Schema) }
@@ -68,18 +70,28 @@ func (j *job) audit(ctx context.Context, on postgres.Executor, action, subject s
 
 // report is the result of every subcommand. Pending and Importable are counted before the change.
 type report struct {
-	Pending     int64         `json:"pending"`
-	Importable  int64         `json:"importable"`
-	DeadLetters int64         `json:"dead_letters"` // poison messages among the pending records
-	Changed     int64         `json:"changed"`
-	Scheduled   int64         `json:"scheduled"` // events that a rollback leaves in the outbox
-	LockedMS    int64         `json:"locked_ms"`
-	DryRun      bool          `json:"dry_run"`
-	Tables      []tableReport `json:"tables"`
-	Topics      []topicReport `json:"topics"`
-	Problems    []string      `json:"problems"`
-	Notes       []string      `json:"notes"`
+	Pending     int64          `json:"pending"`
+	Importable  int64          `json:"importable"`
+	DeadLetters int64          `json:"dead_letters"` // poison messages among the pending records
+	Changed     int64          `json:"changed"`
+	Scheduled   int64          `json:"scheduled"` // events that a rollback leaves in the outbox
+	LockedMS    int64          `json:"locked_ms"`
+	DryRun      bool           `json:"dry_run"`
+	Tables      []tableReport  `json:"tables"`
+	Topics      []topicReport  `json:"topics"`
+	Problems    []string       `json:"problems"`
+	Notes       []string       `json:"notes"`
+	Skipped     []skippedTable `json:"skipped"`
+
+	unfinished string // what remains to do after some tables were changed
 }
+
+type skippedTable struct {
+	Table  string `json:"table"`
+	Reason string `json:"reason"`
+}
+
+func (s skippedTable) String() string { return "Table " + s.Table + " is skipped: " + s.Reason + "." }
 
 type tableReport struct {
 	Table   string `json:"table"`
@@ -97,7 +109,7 @@ type topicReport struct {
 }
 
 func newReport(dryRun bool) *report {
-	return &report{DryRun: dryRun, Tables: []tableReport{}, Topics: []topicReport{}, Problems: []string{}, Notes: []string{}}
+	return &report{DryRun: dryRun, Tables: []tableReport{}, Topics: []topicReport{}, Problems: []string{}, Notes: []string{}, Skipped: []skippedTable{}}
 }
 
 func (r *report) problemf(format string, args ...any) {
@@ -106,6 +118,32 @@ func (r *report) problemf(format string, args ...any) {
 
 func (r *report) notef(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *report) skip(s source, reason string) {
+	r.Skipped = append(r.Skipped, skippedTable{s.quoted, reason})
+}
+
+// add merges the report of further tables. LockedMS becomes the longest lock.
+func (r *report) add(other *report) {
+	r.Pending += other.Pending
+	r.Importable += other.Importable
+	r.Changed += other.Changed
+	r.Scheduled += other.Scheduled
+	r.LockedMS = max(r.LockedMS, other.LockedMS)
+	r.Tables = append(r.Tables, other.Tables...)
+	r.Topics = append(r.Topics, other.Topics...)
+	r.Problems = appendMissing(r.Problems, other.Problems)
+	r.Notes = appendMissing(r.Notes, other.Notes)
+}
+
+func appendMissing(list, more []string) []string {
+	for _, text := range more {
+		if !slices.Contains(list, text) {
+			list = append(list, text)
+		}
+	}
+	return list
 }
 
 // print writes the report and returns the error that decides the exit code.
@@ -132,10 +170,15 @@ func (r *report) print(a *command.App) error {
 	for _, note := range r.Notes {
 		a.Say("%s", note)
 	}
+	for _, skipped := range r.Skipped {
+		a.Say("%s", skipped)
+	}
 	for _, problem := range r.Problems {
 		a.Say("Problem: %s", problem)
 	}
 	switch {
+	case r.unfinished != "":
+		return fmt.Errorf("%w: %s", command.ErrPartly, r.unfinished)
 	case len(r.Problems) > 0:
 		return fmt.Errorf("%w, and nothing was changed", command.ErrTrouble)
 	case r.DryRun:

@@ -2,6 +2,7 @@ package adopt
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/millrace-go/millrace/config"
@@ -35,4 +36,24 @@ func (j *job) noteFixedKey(keys, topics []string) {
 	} else if keys[0] != "fixed:"+topics[0] {
 		j.report.notef(warning+" If it uses the pipeline's Publisher without keys, import with --key fixed:%s instead.", keys[0], topics[0])
 	}
+}
+
+// eachTopicKey is the --key that gives each plain table its own topic as a fixed key.
+const eachTopicKey = "fixed:{topic}"
+
+// rulesFor applies the flags to the plain table of a topic.
+func (j *job) rulesFor(topic string) rules {
+	r := rules{PlainTopic: topic, Keys: slices.Clone(j.rules.Keys), AllowKeyChange: j.rules.AllowKeyChange}
+	if i := slices.Index(r.Keys, eachTopicKey); i >= 0 {
+		r.Keys[i] = "fixed:" + topic
+	}
+	return r
+}
+
+// fixedKey returns the --key that keeps the whole order of a topic.
+func (j *job) fixedKey(topic string) string {
+	if j.plainTables {
+		return eachTopicKey
+	}
+	return "fixed:" + topic
 }

@@ -34,6 +34,11 @@ const (
 	kindGroups = "groups" // DefaultPostgreSQLOffsetsAdapter
 )
 
+const (
+	tablePrefix   = "watermill_" // the topic follows it in a table's default name
+	maxNameLength = 63           // PostgreSQL truncates longer names
+)
+
 // lockPause lets the writers catch up between two attempts to lock their table.
 const lockPause = time.Second
 
@@ -69,6 +74,12 @@ type source struct {
 }
 
 func (s source) adopted() bool { return s.argument != "" }
+
+// defaultOffsets returns the name that Watermill gives the offsets table, with its schema.
+func (s source) defaultOffsets() string {
+	name := tablePrefix + "offsets_" + strings.TrimPrefix(s.name, tablePrefix)
+	return s.schema + "." + name[:min(len(name), maxNameLength)]
+}
 
 // catalog lists the tables of watermill-sql in a database.
 type catalog struct{ messages, offsets []source }
@@ -139,8 +150,7 @@ func (j *job) complete(c catalog, s source, given rules) (source, error) {
 		return s, nil
 	}
 	if s.rules.Offsets == "" {
-		name := "watermill_offsets_" + strings.TrimPrefix(s.name, "watermill_")
-		s.rules.Offsets = s.schema + "." + name[:min(len(name), 63)] // PostgreSQL truncates longer names
+		s.rules.Offsets = s.defaultOffsets()
 	}
 	offsets, err := find(c.offsets, s.rules.Offsets)
 	if err != nil {
@@ -154,7 +164,7 @@ func (j *job) complete(c catalog, s source, given rules) (source, error) {
 func (j *job) on(s source, template string) string {
 	pending, age, state, next := "not m.acked", `m."offset"`, "acked", "false"
 	switch {
-	case s.kind == kindOffset && s.rules.Offsets == "":
+	case s.lacksOffsets():
 		// Only a search for poison messages continues without the offsets. It counts each plain one as waiting.
 		pending = `strpos(m.metadata::text, '"topic_poisoned"') > 0`
 	case s.kind == kindOffset:

@@ -293,6 +293,10 @@ func (j *job) handBack(ctx context.Context, s source, topics, imported []string,
 		return err
 	}
 	j.report.LockedMS = time.Since(locked).Milliseconds()
-	j.report.notef("%d events were moved to %s. Its rows need the old forwarder.", j.report.Changed, s.quoted)
+	readers := "forwarder"
+	if s.rules.PlainTopic != "" {
+		readers = "subscribers"
+	}
+	j.report.notef("%d events were moved to %s. Its rows need the old %s.", j.report.Changed, s.quoted, readers)
 	return nil
 }

@@ -72,7 +72,7 @@ func (j *job) examineRolledBack(ctx context.Context, c catalog, s source, own []
 			return err
 		}
 		topics := slices.DeleteFunc(last.Topics, func(topic string) bool { return slices.Contains(own, topic) })
-		if other.adopted() || len(topics) == 0 {
+		if other.adopted() || len(topics) == 0 || slices.ContainsFunc(j.earlier, func(e source) bool { return e.quoted == other.quoted }) {
 			continue
 		}
 		var events int64

@@ -66,21 +66,27 @@ func (j *job) planTables(ctx context.Context) error {
 		return fmt.Errorf("%w: this database has no table of watermill-sql v2, v3 or v4: check --database-url, or plan only a consumer with --consumer and --topic", command.ErrNotFound)
 	}
 	for _, s := range chosen {
-		var stays bool
-		if s, err = j.complete(c, s, j.rules); err == nil {
-			stays, err = j.staysWithRequeuer(ctx, s)
-		}
-		if err == nil && !stays {
-			_, err = j.examine(ctx, s)
-		}
-		if errors.Is(err, errNoOffsets) || errors.Is(err, command.ErrConflict) {
-			j.report.problemf("%v", err)
-		} else if err != nil {
+		if err := j.planTable(ctx, c, s); err != nil {
 			return err
 		}
 	}
 	j.noteUnchecked(uncheckedOfImport)
 	return nil
+}
+
+func (j *job) planTable(ctx context.Context, c catalog, s source) (err error) {
+	var stays bool
+	if s, err = j.complete(c, s, j.rules); err == nil {
+		stays, err = j.staysWithRequeuer(ctx, s)
+	}
+	if err == nil && !stays {
+		_, err = j.examine(ctx, s)
+	}
+	if errors.Is(err, errNoOffsets) || errors.Is(err, command.ErrConflict) {
+		j.report.problemf("%v", err)
+		return nil
+	}
+	return err
 }
 
 // noteUnchecked says what the command leaves to the user on a broker that it cannot ask.
@@ -118,6 +124,11 @@ func (j *job) verifyTables(ctx context.Context) error {
 	if err := j.planTables(ctx); err != nil {
 		return err
 	}
+	return j.verifyPlanned(ctx)
+}
+
+// verifyPlanned checks the tables that a plan has added to the report.
+func (j *job) verifyPlanned(ctx context.Context) error {
 	for _, t := range j.report.Tables {
 		switch {
 		case !t.Adopted:
@@ -258,7 +269,7 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	if !j.onKafka() {
 		if len(r.Keys) == 0 && !r.AllowKeyChange && !j.keepsPartitions() {
-			j.report.problemf("The table keeps the order of topic %s, and Millrace orders only by key. Add a --key, such as fixed:%[1]s, or --allow-key-change.", topic)
+			j.report.problemf("A table keeps the order of its topics, and Millrace orders only by key. Add a --key, such as %s, or --allow-key-change.", j.fixedKey(topic))
 		}
 		return nil
 	}
@@ -294,7 +305,7 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	}
 	if format.Keyed == 0 {
 		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 && !j.keepsPartitions() {
-			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key fixed:%[1]s, or --allow-key-change.", topic)
+			complainf("Topic %s has one partition and no keys, and Millrace orders only by key. Add --key %s, or --allow-key-change.", topic, j.fixedKey(topic))
 		}
 		return nil
 	}

@@ -1,0 +1,85 @@
+package adopt
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/millrace-go/millrace/internal/format/usertext"
+)
+
+// planDatabase is the command plan. Unless the flags describe one table, it plans the plain tables as --plain-tables would
+// import them, and each other table as a forwarder's.
+func (j *job) planDatabase(ctx context.Context) error {
+	if j.table != "" || len(j.topics) > 0 {
+		return j.planTables(ctx)
+	}
+	c, err := readCatalog(ctx, j.db)
+	if err != nil {
+		return err
+	}
+	all, err := j.chooseTables(ctx, c)
+	if err != nil {
+		return err
+	}
+	if len(all) < 2 && !slices.ContainsFunc(all, choice.plain) {
+		return j.planTables(ctx)
+	}
+	var rest []choice
+	for _, t := range all {
+		if t.verdict != otherTable && t.verdict != needsTable {
+			rest = append(rest, t)
+		} else if err := j.planTable(ctx, c, t.source); err != nil {
+			return err
+		}
+	}
+	j.noteUnchecked(uncheckedOfImport)
+	return j.planChosen(ctx, rest)
+}
+
+func (j *job) planPlainTables(ctx context.Context) error {
+	all, err := j.findPlainTables(ctx)
+	if err != nil {
+		return err
+	}
+	return j.planChosen(ctx, all)
+}
+
+func (j *job) verifyPlainTables(ctx context.Context) error {
+	if err := j.planPlainTables(ctx); err != nil {
+		return err
+	}
+	return j.verifyPlanned(ctx)
+}
+
+func (j *job) planChosen(ctx context.Context, all []choice) error {
+	tables := plainSources(all)
+	planned, err := j.tryEach(ctx, tables, (*job).planTables)
+	if err != nil {
+		return err
+	}
+	j.report.add(planned)
+	remedies := j.report.noteSkipped(all)
+	j.report.Problems = append(j.report.Problems, remedies...)
+	if slices.ContainsFunc(tables, func(s source) bool { return !s.fires }) {
+		j.report.notef("To import the plain tables, run this with the same settings: %s", j.importCommand())
+	}
+	return nil
+}
+
+func (j *job) importCommand() string {
+	words := []string{"millrace adopt import --plain-tables"}
+	if !j.onKafka() {
+		words = append(words, "--broker", j.config.Broker)
+	}
+	for _, key := range j.rules.Keys {
+		words = append(words, "--key", usertext.ShellWord(key))
+	}
+	if j.rules.AllowKeyChange {
+		words = append(words, "--allow-key-change")
+	}
+	if len(j.include) > 0 {
+		words = append(words, "--include", strings.Join(j.include, ","))
+	}
+	return strings.Join(append(words, "--yes"), " ")
+}
