@@ -1,0 +1,44 @@
+package outbox
+
+import (
+	"database/sql"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+)
+
+// WithTx returns a publisher that writes every message in tx, so the events commit or roll back with your rows. It replaces
+// watermill-sql's NewPublisher(tx, ...). For a pgx.Tx, use pgxtx.WithTx.
+//
+//	err := outbox.WithTx(p.Publisher(), tx).Publish("orders", msg)
+//
+// publisher must be a pipeline's Publisher or Outbox, or a decorator of one, such as [WithKeys]. WithTx passes tx in each message's
+// context, which other publishers ignore. It does that on copies, so you can use your messages again after the commit.
+//
+// You commit tx yourself. Roll it back if Publish fails. Publish fails after tx has ended, and returns ErrNoTx if tx is nil.
+// Close does nothing, because other transactions still need publisher.
+func WithTx(publisher message.Publisher, tx *sql.Tx) message.Publisher {
+	return txPublisher{next: publisher, tx: tx}
+}
+
+type txPublisher struct {
+	next message.Publisher
+	tx   *sql.Tx
+}
+
+func (p txPublisher) Publish(topic string, messages ...*message.Message) error {
+	if p.tx == nil { // a pipeline's Publisher would commit the events by itself
+		return fmt.Errorf("outbox: publish: %w: WithTx was given nil", ErrNoTx)
+	}
+	copies := make([]*message.Message, len(messages))
+	for i, msg := range messages {
+		if msg != nil { // the outbox reports a nil message
+			copies[i] = event.InTx(msg.Context(), msg.Copy(), p.tx)
+		}
+	}
+	return p.next.Publish(topic, copies...)
+}
+
+func (txPublisher) Close() error { return nil }
