@@ -39,7 +39,8 @@ type SubscriberConfig struct {
 	// Unmarshaler converts a record to a message. It must be safe for concurrent use. Default: Marshaler{}.
 	//
 	// In a pipeline, its error makes a dead letter, and a replay decodes the record again. If the cause is temporary, as when a schema
-	// registry is down, return event.RetryAfter. The record and those of its key then wait, without a limit.
+	// registry is down, return event.RetryAfter. The record and those of its key then wait, without a limit. If the partition is
+	// handled in order, all its later records wait. So never return it for a record that is itself bad.
 	//
 	// If its message has no event_id, and a UUID that is not from Watermill's header, it is called twice. A UUID that differs then, as
 	// from watermill.NewUUID, never serves as the event's id. A UUID that stays can, so it must differ for each event. Payloads

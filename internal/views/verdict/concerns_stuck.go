@@ -7,7 +7,7 @@ import (
 
 func (f *Flow) nacked() []Concern {
 	return f.stuckIn(stuck.Nacked, "failing event", Concern{Tone: "bad",
-		Detail:  "A nacked event is delivered again without end. In an outage, wait. If the event is at fault, set it aside.",
+		Detail:  "A nacked event is delivered again without end. Set it aside only if the event itself is bad, not while another system is down.",
 		Outlook: `When the handler succeeds, or you run "millrace dlq set-aside".`})
 }
 

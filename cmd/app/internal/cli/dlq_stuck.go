@@ -130,7 +130,8 @@ func showStuck(events []stuck.Event, limit int) func(table.Writer) {
 			t.AppendRow(table.Row{e.EventID, e.UUID, e.Consumer, e.Place(), e.Since.Format(time.RFC3339), command.Brief(e.Why())})
 		}
 		t.SuppressEmptyColumns()
-		caption := "Later events wait for these. In an outage, wait. If an event is at fault, use: millrace dlq set-aside EVENT_ID --reason REASON"
+		caption := "Each of these events blocks later events. If another system is down, wait. " +
+			"If the event itself is bad, use: millrace dlq set-aside EVENT_ID --reason REASON"
 		if len(events) > limit {
 			caption += fmt.Sprintf("\nThese are the oldest of %d. See all with: millrace dlq list --limit %[1]d", len(events))
 		}
