@@ -24,10 +24,7 @@
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddMiddleware(p.Middleware)
 //	router.AddConsumerHandler("bill", "orders", billing, bill)
-//	ctx, stop := context.WithCancel(ctx)
-//	ended := make(chan error, 1)
-//	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-//	err = errors.Join(router.Run(ctx), p.Close(), <-ended)             // close it after your routers and servers
+//	err = p.Serve(ctx, router.Run) // runs both, and closes the pipeline after the router
 //
 // If watermill-kafka has written to your topics, also set Publisher.Partitioner to kafka.PartitionerSarama, so that keys stay on their
 // partitions.
@@ -35,7 +32,10 @@
 // Your handler writes through the transaction in its message's context, which commits once for each event:
 //
 //	func bill(msg *message.Message) error {
-//		tx, _ := event.TxFromContext(msg.Context())
+//		tx, ok := event.TxFromContext(msg.Context())
+//		if !ok {
+//			return event.ErrNoTx
+//		}
 //		_, err := tx.ExecContext(msg.Context(), "insert into invoice values ($1)", string(msg.Payload))
 //		return err
 //	}

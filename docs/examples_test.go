@@ -14,24 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A pipeline whose Run ends with the signal stops before the requests that still publish.
-func TestEveryPageAndProgramStopsInTheSameWay(t *testing.T) {
-	runs := 0
-	for name, text := range read(t, ".md", ".go") {
-		program := strings.HasPrefix(name, "examples/") && !strings.HasSuffix(name, "_test.go")
-		if !program && path.Ext(name) != ".md" && path.Base(name) != "doc.go" {
-			continue
-		}
-		for line := range strings.Lines(text) {
-			if strings.Contains(line, " p.Run(") || strings.Contains(line, "(p.Run(") {
-				runs++
-				assert.Contains(t, line, "go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }()", name)
-			}
-		}
-	}
-	require.Positive(t, runs)
-}
-
 // The documentation shows an example as a whole program only if the example's file has everything that it uses.
 func TestAUserCanCopyTheExamples(t *testing.T) {
 	packages := []string{"pipeline", "handlers", "outbox", "middleware", "millracetest"}

@@ -64,7 +64,7 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	if err := p.Run(ctx); err != nil {
+	if err := p.Serve(ctx, nil); err != nil {
 		panic(err)
 	}
 	// Output: account.deposited adds 500 to account ann

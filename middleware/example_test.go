@@ -62,7 +62,7 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	if err := p.Run(ctx); err != nil {
+	if err := p.Serve(ctx, nil); err != nil {
 		panic(err)
 	}
 	// Output: invoice 17 is sent in attempt 3

@@ -1,22 +1,19 @@
 // Package pipeline runs the relay, and makes your handlers take effect once.
 //
 // A service with its own Watermill router adds [Pipeline.Middleware] to it, takes each handler's subscriber from [Pipeline.Subscriber],
-// and calls [Pipeline.Run] at the same time as the router's Run. [Open] opens a pool, and [New] takes yours:
+// and passes the router's Run to [Pipeline.Serve]. [Open] opens a pool, and [New] takes yours:
 //
 //	p, err := pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}, logger)
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddMiddleware(p.Middleware)
 //	router.AddConsumerHandler("bill", "orders", billing, bill) // bill writes through event.TxFromContext
-//	ctx, stop := context.WithCancel(ctx)
-//	ended := make(chan error, 1)
-//	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-//	err = errors.Join(router.Run(ctx), p.Close(), <-ended)             // close it after your routers and servers
+//	err = p.Serve(ctx, router.Run) // runs both, and closes the pipeline after the router
 //
 // A handler that keeps its own pool needs no middleware: set NoTransaction with [Pipeline.SubscriberWith]. Each event is then handled at
 // least once, and later copies are dropped. See docs/guides/move-from-watermill.md.
 //
-// A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It runs the pipeline in the same way, and
-// waits for its servers or for ctx before Close:
+// A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It gives Serve a function that runs
+// its servers, or nil:
 //
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //

@@ -3,7 +3,6 @@ package pipeline_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -49,8 +48,6 @@ func ExamplePipeline_Middleware() {
 		return p.Publisher().Publish("example.orders", message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte("4711")))
 	}))
 
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-	check(errors.Join(router.Run(ctx), p.Close(), <-ended))            // the pipeline closes last
+	check(p.Serve(ctx, router.Run))
 	// Output: shipping order 4711
 }

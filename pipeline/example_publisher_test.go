@@ -18,21 +18,15 @@ func ExamplePipeline_Publisher() {
 	if err != nil {
 		panic(err)
 	}
-	ended := make(chan error)
-	go func() { ended <- p.Run(ctx) }()
-	<-p.Running()
-
-	publisher := p.Publisher()
-	for _, customer := range []string{"ann", "bob"} {
-		// Without a transaction in the message's context, each call commits by itself.
-		if err := publisher.Publish("example.reminders", message.NewMessage(watermill.NewUUID(), []byte(customer))); err != nil {
-			panic(err)
+	err = p.Serve(ctx, func(ctx context.Context) error {
+		for _, customer := range []string{"ann", "bob"} {
+			// Without a transaction in the message's context, each call commits by itself.
+			if err := p.Publisher().Publish("example.reminders", message.NewMessage(watermill.NewUUID(), []byte(customer))); err != nil {
+				return err
+			}
 		}
-	}
-
-	if err := p.Close(); err != nil { // it waits until the events are sent
-		panic(err)
-	}
-	fmt.Println("sent:", p.RelayStats().Sent, "error:", <-ended)
+		return p.Flush(ctx) // it waits until the events are sent
+	})
+	fmt.Println("sent:", p.RelayStats().Sent, "error:", err)
 	// Output: sent: 2 error: <nil>
 }

@@ -49,7 +49,7 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	if err := p.Run(ctx); err != nil {
+	if err := p.Serve(ctx, nil); err != nil {
 		panic(err)
 	}
 	// Output: billing order 4711
@@ -92,6 +92,6 @@ func ExampleOpen_postgresAlone() {
 	check(p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
 		return paid.Publish(ctx, p.Outbox(), Payment{Order: "4711"})
 	}))
-	check(p.Run(ctx))
+	check(p.Serve(ctx, nil))
 	// Output: billing order 4711
 }

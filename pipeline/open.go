@@ -31,8 +31,8 @@ const (
 )
 
 // Open connects to PostgreSQL and returns a pipeline with the settings that a service should have. Give your router the pipeline's
-// [Pipeline.Subscriber] and [Pipeline.Middleware]. A service without a router calls [Pipeline.Consume] instead. Then call Run, and Close
-// at the end. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
+// [Pipeline.Subscriber] and [Pipeline.Middleware]. A service without a router calls [Pipeline.Consume] instead. Then call
+// [Pipeline.Serve]. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
 //
 // Open fails if the database does not answer, lacks a migration or has stored another broker. If the server allows no more connections,
 // Open logs that, and waits up to a minute for one. It differs from New in these defaults:

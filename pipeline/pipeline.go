@@ -142,8 +142,7 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 // Run works until ctx ends or you call Close, and returns when everything has stopped. It returns nil unless starting or closing
 // fails. A second call returns an error.
 //
-// In a service, pass context.WithoutCancel(ctx), and call Close after your servers and routers have ended. Their requests and handlers
-// can publish until then. See docs/production/service.md#stop.
+// In a service, call [Pipeline.Serve] instead, which keeps the pipeline running until your servers and routers have ended.
 //
 // If the tables are too old or the role lacks a right, Run logs the step and continues. If events stop for that reason, Health
 // and /readyz fail until you have taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.

@@ -45,9 +45,7 @@ func run() error {
 	}
 
 	server := &http.Server{Addr: "127.0.0.1:8080", Handler: s.routes(), ReadTimeout: 10 * time.Second}
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-	return errors.Join(serve(ctx, server), p.Close(), <-ended)         // in this order
+	return p.Serve(ctx, func(ctx context.Context) error { return serve(ctx, server) })
 }
 
 // serve answers requests until ctx ends, and then waits for the running ones.

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"log"
 	"os"
 	"os/signal"
@@ -41,11 +40,7 @@ func serve(ctx context.Context, p *pipeline.Pipeline) {
 		return deposited.Publish(ctx, p.Outbox(), deposit{Account: "ann", Cents: 500})
 	}))
 
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-	<-ctx.Done()                                                       // or run your servers until then
-	check(errors.Join(p.Close(), <-ended))
+	check(p.Serve(ctx, nil)) // instead of nil, you can pass a function that runs your servers
 }
 
 func book(ctx context.Context, tx *sql.Tx, d deposit) error { // commits once for each event

@@ -50,7 +50,10 @@ func AddBilling(router *message.Router, p Millrace) error {
 			return event.Permanent(err) // no retry can help
 		}
 		ctx := msg.Context()
-		tx, _ := event.TxFromContext(ctx)
+		tx, ok := event.TxFromContext(ctx)
+		if !ok {
+			return event.ErrNoTx
+		}
 		if _, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", payment.Order, payment.Cents); err != nil {
 			return err
 		}

@@ -32,10 +32,7 @@ func Serve(ctx context.Context, databaseURL string, brokers []string, newServer 
 	}
 	private.Handle("/", endpoints) // /metrics, /livez and /readyz
 
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }()   // only Close or a failure ends it
-	return errors.Join(RunBoth(ctx, router, server), p.Close(), <-ended) // in this order
+	return p.Serve(ctx, func(ctx context.Context) error { return RunBoth(ctx, router, server) })
 }
 
 // RunBoth runs a router and a server until ctx or one of the two ends. It then waits for their handlers.

@@ -50,5 +50,5 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 	if err := processor.AddHandlers(s.Handlers...); err != nil {
 		return err
 	}
-	return Run(ctx, p, router.Run)
+	return p.Serve(ctx, router.Run)
 }

@@ -1,6 +1,6 @@
 // Package move shows the move from plain Watermill to Millrace: see docs/guides/move-from-watermill.md.
 //
-// Open, Run, TxPublisher and AddMixedHandlers are the code of its two stages, and Service shows the move of cqrs handlers.
+// Open and AddMixedHandlers are the code of its two stages, and Service shows the move of cqrs handlers.
 //
 // Each folder moves only the outbox. It has one program twice, as "before" and "after". Compare them:
 //

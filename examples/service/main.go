@@ -78,15 +78,15 @@ func run(ctx context.Context, orders bool) error {
 		}
 		return nil
 	})
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-	if orders {
-		writeOrders(ctx, p, logger)
-	}
-	<-ctx.Done()
+	err = p.Serve(ctx, func(ctx context.Context) error {
+		if orders {
+			writeOrders(ctx, p, logger)
+		}
+		<-ctx.Done()
+		return nil
+	})
 	// This server publishes nothing, so its probes can answer until the last handler has finished.
-	return errors.Join(p.Close(), <-ended, server.Close(), group.Wait())
+	return errors.Join(err, server.Close(), group.Wait())
 }
 
 func databaseURL() (string, error) {

@@ -27,11 +27,7 @@ func runBilling(ctx context.Context, config pipeline.Config) error {
 	if err := p.Consume("invoices", handlers.ConsumerConfig{}, routes...); err != nil {
 		return errors.Join(err, p.Close())
 	}
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
-	<-ctx.Done()
-	return errors.Join(p.Close(), <-ended)
+	return p.Serve(ctx, nil)
 }
 
 func bill(ctx context.Context, tx *sql.Tx, o order) error {

@@ -34,9 +34,11 @@ func runShop(ctx context.Context, config pipeline.Config, shard string, orders i
 	if _, err := p.DB().ExecContext(ctx, "create table if not exists orders (tenant text, number int, primary key (tenant, number))"); err != nil {
 		return errors.Join(err, p.Close())
 	}
-	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- p.Run(context.WithoutCancel(ctx)); stop() }() // only Close or a failure ends it
+	return p.Serve(ctx, func(ctx context.Context) error { return placeAll(ctx, p, shard, orders) })
+}
+
+// placeAll places the orders of the shard's tenants. It returns when ctx ends or an order fails.
+func placeAll(ctx context.Context, p *pipeline.Pipeline, shard string, orders int) error {
 	group, running := errgroup.WithContext(ctx)
 	for tenant, home := range homes {
 		if home != shard {
@@ -52,7 +54,7 @@ func runShop(ctx context.Context, config pipeline.Config, shard string, orders i
 		})
 	}
 	<-running.Done()
-	return errors.Join(group.Wait(), p.Close(), <-ended)
+	return group.Wait()
 }
 
 // place writes an order with its event, unless an earlier process has.

@@ -23,7 +23,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/millrace-go/millrace/examples/move"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -127,7 +126,7 @@ func firstStage(t *testing.T, broker pipeline.Broker, driver string) stack {
 		publisherOn: func(on wsql.ContextExecutor) (message.Publisher, error) {
 			rows := publisher()
 			if tx, ok := on.(*sql.Tx); ok {
-				rows = move.TxPublisher{Publisher: rows, Tx: tx}
+				rows = outbox.WithTx(rows, tx)
 			}
 			return wforwarder.NewPublisher(rows, wforwarder.PublisherConfig{}), nil
 		},

@@ -97,7 +97,7 @@ func TestTheGuidesStopEndsWhileARetryWaitsAndTheBrokerHangs(t *testing.T) {
 	ctx, signal := context.WithCancel(t.Context())
 	defer signal()
 	ended := make(chan error, 1)
-	go func() { ended <- move.Run(ctx, p, router.Run) }()
+	go func() { ended <- p.Serve(ctx, router.Run) }()
 	require.NoError(t, publisher.Publish("orders", labelled("failing")))
 	testkit.Await(t, failed, patience, "the handler runs")
 	require.NoError(t, p.Flush(ctx))

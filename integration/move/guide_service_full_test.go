@@ -100,7 +100,7 @@ func (r *shopReplica) open() {
 	require.NoError(r.site.t, err)
 	publisher := outbox.WithKeys(r.p.Publisher(), orderKey)
 	r.publisherIn = func(tx *sql.Tx) (message.Publisher, error) {
-		return move.TxPublisher{Publisher: publisher, Tx: tx}, nil
+		return outbox.WithTx(publisher, tx), nil
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *site) start(version shopRelease) *shopReplica {
 		if r.p == nil {
 			return serve(ctx)
 		}
-		return move.Run(ctx, r.p, serve)
+		return r.p.Serve(ctx, serve)
 	})
 	r.url = "http://" + testkit.Receive(s.t, address).String() + "/"
 	testkit.Await(s.t, r.router.Running(), patience, "the router runs")

@@ -42,7 +42,7 @@ func TestTheFirstStageSendsWhatAHandlerReturnsDuringTheShutdown(t *testing.T) {
 		<-event.Stopping(msg.Context())
 		return []*message.Message{labelled("invoice")}, nil
 	})
-	stop := start(t, func(ctx context.Context) error { return move.Run(ctx, p, router.Run) })
+	stop := start(t, func(ctx context.Context) error { return p.Serve(ctx, router.Run) })
 	testkit.Await(t, entered, patience, "the handler runs")
 	stop()
 	records := testkit.ReadTopic(t, invoices)
@@ -57,7 +57,7 @@ func TestAFailureOfThePipelineEndsTheService(t *testing.T) {
 	router, ended := message.NewDefaultRouter(nil), make(chan error, 1)
 	router.AddConsumerHandler("unmoved", "orders", gochannel.NewGoChannel(gochannel.Config{}, nil), func(*message.Message) error { return nil })
 	serve := func(ctx context.Context) error { return guides.RunBoth(ctx, router, &http.Server{Addr: "127.0.0.1:0"}) }
-	go func() { ended <- move.Run(t.Context(), p, serve) }()
+	go func() { ended <- p.Serve(t.Context(), serve) }()
 	require.ErrorIs(t, testkit.Receive(t, ended), outbox.ErrNotMigrated)
 }
 
@@ -72,13 +72,13 @@ func openBesideOwnPool(t *testing.T) (*pipeline.Pipeline, *sql.DB) {
 	return p, own
 }
 
-func TestTxPublisherWritesInTheTransactionOfTheApplicationsPool(t *testing.T) {
+func TestWithTxWritesInTheTransactionOfTheApplicationsPool(t *testing.T) {
 	t.Parallel()
 	p, own := openBesideOwnPool(t)
 	publisher, msg := outbox.WithKeys(p.Publisher(), orderKey), labelled("order")
 	for _, result := range []error{nil, errNotYet, nil} {
 		require.ErrorIs(t, ownTransactions(own)(t.Context(), sql.LevelDefault, func(_ context.Context, tx *sql.Tx) error {
-			require.NoError(t, move.TxPublisher{Publisher: publisher, Tx: tx}.Publish("orders", msg))
+			require.NoError(t, outbox.WithTx(publisher, tx).Publish("orders", msg))
 			return result
 		}), result)
 	}
@@ -133,6 +133,7 @@ func TestASubscriberWithoutAGroupIsToldOfListen(t *testing.T) {
 	_, err := p.Subscriber("")
 	require.ErrorIs(t, err, event.ErrInvalid)
 	require.ErrorContains(t, err, "use Listen")
+	require.ErrorContains(t, err, "any name")
 	_, err = p.Subscriber("a\nb")
 	require.ErrorIs(t, err, event.ErrInvalid)
 	require.NotContains(t, err.Error(), "Listen")
