@@ -15,6 +15,7 @@ import (
 // If you have neither, pass nil: Serve then runs the pipeline until ctx ends.
 //
 // Serve calls serve at once, so your health checks can answer while the pipeline starts. Call Consume and Listen before Serve.
+// In a short job, end serve with [Pipeline.Flush], which waits until the events are sent.
 //
 // Serve returns the errors of serve, [Pipeline.Close] and [Pipeline.Run], joined. The end of ctx is not an error.
 // If serve panics, Serve closes the pipeline, logs the pipeline's errors, and lets the panic continue.
