@@ -62,8 +62,8 @@ func (n *noTxDelivery) isSetAside() bool { return n != nil && n.setAside }
 
 // advice returns the log's error for an event that the router keeps nacking.
 func (t *NoTransaction) advice(d *Delivery, cause error) string {
-	text := fmt.Sprintf("%s; the event is delivered again without end, and later events wait. In an outage, wait. Otherwise fix its handler, "+
-		"or make it a dead letter with `millrace %s`. To retry such events for a day while other keys continue, set %s in the ConsumerConfig",
+	text := fmt.Sprintf("%s; the event is delivered again without end, and later events wait. If another system is down, wait for it. "+
+		"Otherwise fix the handler, or make it a dead letter with `millrace %s`. To retry such events for a day while other keys continue, set %s in the ConsumerConfig",
 		escape(Describe(cause), maxStuckError), setAsideCommand(t.core.settler.Schema, d.event.Consumer, d.ID()), ParkForADay)
 	if errors.Is(cause, errRouterNacked) {
 		text += ". Add the pipeline's Middleware to your router, so that stored errors have the handler's text"
