@@ -43,9 +43,9 @@ func ContextWithStopping(ctx context.Context, stopping <-chan struct{}) context.
 	return context.WithValue(ctx, stoppingKey{}, stopping)
 }
 
-// Stopping returns a channel that is closed when a message's subscriber is closing, or another member waits for its partition.
-// Finish your work then, but end every pause. The context itself ends later. If the subscriber did not set a channel, the result is
-// nil, which blocks for ever.
+// Stopping tells a handler that it should return soon. The returned channel is closed when the message's subscriber is closing, or when
+// another member of the consumer group waits for the message's partition. You can still finish your work, because the context ends
+// later, but stop any sleep or backoff. If the subscriber did not set a channel, the result is nil, which blocks for ever.
 func Stopping(ctx context.Context) <-chan struct{} {
 	stopping, _ := ctx.Value(stoppingKey{}).(<-chan struct{})
 	return stopping

@@ -35,12 +35,15 @@ func IsPermanent(err error) bool {
 	return errors.As(err, &p)
 }
 
-// RetryAfter marks a handler's error with the time to wait, such as that of the HTTP header Retry-After. The event is then parked for
-// that time, at most for a day, even without middleware.Park. Park.Policy decides whether later events of its key wait.
+// RetryAfter marks a handler's error with the time to wait, such as that of the HTTP header Retry-After. The event is then parked: it
+// waits in the inbox for this time, at most for a day, and is delivered again. This works even if you have not configured
+// middleware.Park. Park.Policy decides whether later events of its key wait.
 //
-// That uses up no attempt, but one round: of Park.MaxRounds, or of 100 if that is 0. Without a round left, the event becomes a dead
-// letter. A permanent error wins. Where nothing can park the event, as in a chain without middleware.DeadLetter, the error is an
-// ordinary failure. In a handlers.Call route, the default limit is a day of retries instead of a number of rounds.
+// The error does not count as a failed attempt, but each wait counts as one of Park.MaxRounds. If MaxRounds is 0, the limit is 100
+// waits, or a day of retries in a handlers.Call route. Beyond the limit, the event becomes a dead letter.
+//
+// RetryAfter has no effect on an error that is also marked as [Permanent]. It also has no effect where nothing can park the event, as
+// in your own chain of middleware without middleware.DeadLetter.
 //
 // A Kafka Unmarshaler can return it too: see kafka.SubscriberConfig.Unmarshaler.
 //

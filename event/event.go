@@ -49,9 +49,10 @@ type Event struct {
 // Attribute sets one property of a new event.
 type Attribute func(*message.Message)
 
-// New returns an event of kind fact with schema version 1. A handlers.Event does not need it, because its Publish builds the message. A
-// generated UUIDv7 is both the event's event_id and its message UUID. A nil payload is a tombstone; it stays distinct from an empty
-// payload all the way to Kafka.
+// New returns a message that is an event, with KindFact and schema version 1. It generates a UUIDv7, which is both the event_id and the
+// message UUID. You do not need New with a handlers.Event, whose Publish builds the message.
+//
+// A nil payload is a tombstone, Kafka's mark for a deleted key. It stays distinct from an empty payload all the way to Kafka.
 func New(eventType string, payload []byte, attributes ...Attribute) *message.Message {
 	uuid, id := followup.NewID()
 	msg := message.NewMessage(uuid, payload)
@@ -65,9 +66,9 @@ func New(eventType string, payload []byte, attributes ...Attribute) *message.Mes
 	return msg
 }
 
-// Aggregate names the event's aggregate and the version that the aggregate has after the event. Type and id can each have up to
-// 255 bytes of UTF-8. The id is also the partition key, unless you set PartitionKey. Two events of different types may have the
-// same version.
+// Aggregate names the event's aggregate, the business object that the event is about, such as "order" "4711". It also sets the version
+// that the aggregate has after the event. Type and id can each have up to 255 bytes of UTF-8. The id is also the partition key, unless
+// you set PartitionKey. Two events of different types may have the same version.
 func Aggregate(aggregateType, id string, version int64) Attribute {
 	return func(msg *message.Message) {
 		msg.Metadata[AggregateTypeKey] = aggregateType

@@ -5,9 +5,9 @@ const (
 	// IDKey holds the event's unique identity: at most MaxIDLength bytes of UTF-8 without control characters. Deduplication,
 	// receipts and look-ups use only this key.
 	IDKey = "event_id"
-	// UUIDKey holds the message's UUID if that is not the event_id. outbox.WithEventIDs and a pipeline's Publisher set it, and
-	// kafka.Subscriber for a random UUID of its Unmarshaler. It identifies nothing, and is not stored if it differs from the
-	// message's UUID, as after a copy of the metadata.
+	// UUIDKey carries the message's UUID to the consumer when the UUID is not the event_id. Deduplication never uses it.
+	// outbox.WithEventIDs and a pipeline's Publisher set it. kafka.Subscriber sets it if its Unmarshaler makes up a random UUID. A
+	// value that differs from the message's UUID, as in metadata copied from another message, is not stored.
 	UUIDKey = "millrace_uuid"
 	// TypeKey names what happened, for example "order.paid".
 	TypeKey = "event_type"
@@ -38,13 +38,14 @@ const (
 	TimeKey = "event_time"
 	// OriginalIDKey is set on a dead letter. It holds the event_id of the failed event.
 	OriginalIDKey = "original_event_id"
-	// OtherHeadersKey is set on a parked event or a dead letter whose Kafka record had headers that metadata cannot hold: the earlier
-	// ones of a repeated name, and those that an undecodable record lost. It is a JSON array of {"name", "value"} in the record's
-	// order. A name or value that is not text is {"base64": ...}.
+	// OtherHeadersKey keeps the Kafka headers of a parked event or dead letter that do not fit into metadata. If a header's name
+	// repeats, it keeps all values but the last. It also keeps the headers that were lost because the record could not be decoded. It
+	// is a JSON array of {"name", "value"} in the record's order. A name or value that is not text is {"base64": ...}.
 	OtherHeadersKey = "other_headers"
-	// CorrectsIDKey is set on a correction. It holds the event_id of the replaced event.
+	// CorrectsIDKey is set on an event that an operator has created to replace a faulty one. It holds the event_id of the replaced
+	// event.
 	CorrectsIDKey = "corrects_event_id"
-	// ErasedKey is set in what the tables still know of an erased event. It is never sent.
+	// ErasedKey marks the stored metadata of an event whose content was removed by package erasure. It is never sent.
 	ErasedKey = "millrace_erased"
 	// TraceparentKey and TracestateKey hold the W3C trace context. The relay forwards them unchanged. A Tracer sets them.
 	TraceparentKey = "traceparent"

@@ -43,26 +43,31 @@ func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, 
 //
 //	return event.QueueInsert(msg.Context(), "insert into entry (account, amount) values ($1, $2)", account, amount)
 //
-// Under middleware.Dedup the row is inserted before the commit; in a batch, after the last handler. Rows with the same query
-// share a statement where order and size allow, which saves a round trip for each handler. The rows of one event keep their
-// order. The rows of one query keep the order of the handlers. If the insert fails, the event fails as if its handler had
-// returned the error.
+// In a handler under middleware.Dedup, the row is queued, and inserted just before the commit. If the insert fails, the event fails as
+// if its handler had returned the error. The rows of one event keep their order.
 //
-// Statements that handlers run directly on the transaction come first and do not see the row. A failed outbox.JoinTx undoes the
-// row, but a savepoint of your own does not. In a batch, the "set local" settings of the last handler apply to all rows.
-// One statement inserts the rows of several events, so a row trigger can see other events' rows. If that statement fails, or the
-// rows take more than a second, the batch runs again with savepoints.
+// Queuing pays off with the setting Batch, where several events share a transaction. The rows are then inserted after the last handler.
+// Rows with the same query share one statement where order and size allow, which saves a round trip for each handler. They are inserted
+// in the order in which the handlers ran.
+//
+// Because the row is inserted later, note these differences from ExecContext:
+//   - Statements that handlers run directly on the transaction do not see the row.
+//   - Rolling back to a savepoint of your own does not remove the row from the queue. A failed outbox.JoinTx does.
+//   - In a batch, the "set local" settings of the last handler apply to all rows, and a row trigger can see the rows of other events.
+//   - If a batch's insert fails or takes more than a second, its handlers run again, each with a savepoint.
 //
 // "On conflict do update" works for rows with different keys. If events of a batch queue the same key, they are handled one by
 // one. An event that queues the same key twice fails.
 //
 // The query must have the form "insert into ... values ($1, $2, ...)", optionally with "on conflict". The values must not contain
 // constants, calls or casts. Arguments can be strings, numbers, booleans, times, bytes, pointers to these, and types with a Value
-// method. Their values are taken at the call. Convert your own types first if they have other methods. Use ExecContext for
-// anything else: QueueInsert returns an error, and the event fails even if your handler ignores that error. A call after the
-// handler has returned queues nothing; its error does not fail the event.
+// method. Their values are taken at the call. If a type of your own has other methods, convert the value to one of these types first.
 //
-// In any other transaction, QueueInsert runs the query at once, without these checks. Without a transaction it returns ErrNoTx.
+// For any other query or argument, use ExecContext. Otherwise QueueInsert returns an error, and the event fails even if your handler
+// ignores that error. A call after the handler has returned queues nothing; its error does not fail the event.
+//
+// In a transaction that is not a handler's, QueueInsert runs the query at once, without these checks. Without a transaction it returns
+// ErrNoTx.
 func QueueInsert(ctx context.Context, query string, args ...any) error {
 	t := txcontext.From(ctx)
 	switch {

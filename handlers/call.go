@@ -16,25 +16,32 @@ var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass t
 
 // Call returns the route that calls another system for each event of a type. It holds no transaction or connection during the call.
 //
-// call gets the payload and an idempotency key, which is the same in each try and equals that of External.Do for the same step. Never
-// rename the step. Once the result is recorded, call does not run again for the event. After a crash or a freeze before that, only the
-// key prevents a second effect, so the other system must honour it. call has HandlerTimeout, and its context has no transaction. A
-// rebalance or an outage of the database does not cancel it, but a shutdown does after CloseTimeout.
+// The function call makes the request. It gets the payload and an idempotency key, which is the same in each try. The key is derived
+// from step, your name for this call, so never rename the step. External.Do uses the same key for the same step.
 //
-// then gets the recorded result in the event's transaction, which commits once. Like any handler, it can publish, schedule and cancel
-// with its context. It may be nil.
+// Once its result is recorded, call does not run again for the event. If the process crashes or freezes before the result is recorded,
+// call runs again. So the other system must use the key to recognise the repeated request.
+//
+// HandlerTimeout limits call, and its context has no transaction. A rebalance or a database outage does not cancel the context. A
+// shutdown cancels it after CloseTimeout.
+//
+// The function "then" runs after a successful call. It gets the recorded result in the event's transaction, which commits once. Like any
+// handler, it can publish, schedule and cancel with its context. It may be nil.
 //
 // A result is stored as JSON, a protobuf message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored
-// result does not decode for then, the event becomes a dead letter. Consume logs an error if JSON cannot keep all of R, such as an
-// unexported field. Without then, any R is fine.
+// result cannot be decoded into R for the function "then", the event becomes a dead letter. Consume logs an error if JSON would lose a
+// part of R, such as an unexported field. If "then" is nil, R may be any type.
 //
-// After an error of call or then, the event is parked, and later events of its key wait. It is tried again with backoff for a day, and
-// then becomes a dead letter. A replay gets another day. ConsumerConfig.Park can replace the day, and its IdempotencyKeyLifetime can end
-// the tries sooner. Mark an error with event.Permanent, event.RetryAfter or Refused to say more, or use SendHTTP. If calls keep failing, a
-// circuit breaker slows them: see ConsumerConfig.NoCircuitBreaker.
+// If either function returns an error, the event is parked, and later events of its key wait. It is tried again with backoff for a day,
+// and then becomes a dead letter. A replayed dead letter is tried for another day. To change these limits, set Park in ConsumerConfig.
+// Its IdempotencyKeyLifetime can also end the tries sooner.
 //
-// The consumer's middleware runs twice: in a transaction that rolls back before the call, and around then. call sees the payload and the
-// context's values of the first run, but not its deadline. Middleware never sees an error of call. These events join no batch.
+// To say how an error should be treated, mark it with event.Permanent, event.RetryAfter or [Refused]. [SendHTTP] does so for HTTP. If
+// calls keep failing, a circuit breaker slows them: see ConsumerConfig.NoCircuitBreaker.
+//
+// The consumer's middleware runs twice for each event. The first run happens before the call, in a transaction that rolls back. The
+// call gets the payload and the context's values from this run, but not its deadline. The second run wraps the function "then".
+// Middleware never sees an error of the call. Events of a Call route never share a transaction, even with Batch.
 func Call[T, R any](
 	e Event[T], step string,
 	call func(ctx context.Context, key string, value T) (R, error),
@@ -82,10 +89,12 @@ func Call[T, R any](
 }
 
 // Refused marks the error of a call that the other system has certainly not carried out, as after HTTP 429. It works in Call and in
-// External.Do. The try then does not show in "millrace calls list". If an earlier try has an unknown outcome, the call stays listed.
+// External.Do. The command "millrace calls list" shows calls whose outcome is unknown, so it omits a refused try. It still lists the
+// call if the outcome of an earlier try is unknown.
 //
-// Refused does not decide whether the call is tried again: combine it with event.RetryAfter or event.Permanent, in any order. In Call,
-// the wait of a refusal extends the event's day of retries, to at most a week. Refused returns nil if err is nil.
+// Refused does not decide whether the call is tried again: combine it with event.RetryAfter or event.Permanent, in any order. Call
+// normally retries an event for a day. The time spent waiting after a refusal is added to this day, up to a week in total. Refused
+// returns nil if err is nil.
 func Refused(err error) error {
 	if err == nil {
 		return nil

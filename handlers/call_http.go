@@ -18,10 +18,11 @@ import (
 // the wait, in seconds or as a date. Wrong credentials are tried again because they fail all events alike. A 409 often means that an
 // earlier try with the same key is still running.
 //
-// net/http follows a 301, 302 or 303 with a GET, whose status can hide the outcome of your request. The error is then permanent and not
-// Refused. HTTPError needs response.Request to see that.
+// After a redirect with 301, 302 or 303, net/http sends a GET. The status of this GET does not say whether your original request took
+// effect. So HTTPError returns an error that is permanent and not Refused. It detects the redirect through response.Request.
 //
-// event.Permanent is the outermost mark of the error. To try again all the same, return errors.Unwrap of a permanent error.
+// To retry a status that HTTPError treats as permanent, return errors.Unwrap(err). This removes only the mark of event.Permanent, which
+// is the outermost wrapper.
 func HTTPError(response *http.Response) error {
 	answer := fmt.Errorf("HTTP %d", response.StatusCode)
 	if err := redirectError(response.Request, succeeded(response), answer); err != nil || succeeded(response) {

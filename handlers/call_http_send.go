@@ -26,8 +26,9 @@ const maxErrorBody = 64 << 10
 // Its body then has at most 64 KiB, and needs no Close. The client's CheckRedirect decides which redirects are followed. If a
 // redirect hides the outcome, as HTTPError describes, the response is nil. That includes redirects that the client's Transport follows.
 //
-// A network error is Refused only if the request was never written, as when the connection is refused. net/http repeats a request
-// with the header Idempotency-Key if a reused connection drops. The first one may have taken effect, so no error is Refused then.
+// A network error is marked as [Refused] only if the request was never written, as when the connection is refused. net/http repeats a
+// request with the header Idempotency-Key if a reused connection drops. After such a repeat, no error is marked as Refused, because the
+// first request may have taken effect.
 //
 // Errors name the method and the host. They omit the URL's user, path and query, which can hold secrets.
 func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error) {

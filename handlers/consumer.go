@@ -13,20 +13,24 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// Registrar takes consumers. Write one function that adds yours to a Registrar, and call it with a pipeline.Pipeline in production
-// and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too. In code that
-// production and tests share, begin a transaction with outbox.JoinTx(ctx, r.DB(), fn).
+// Registrar is anything that you can add consumers to. Write one function that adds your consumers to a Registrar, and call it with a
+// pipeline.Pipeline in production and with a millracetest.Kit in tests. router.Router and router.Mounted are Registrars too. In code
+// that production and tests share, begin a transaction with outbox.JoinTx(ctx, r.DB(), fn).
 type Registrar interface {
 	// Consume adds a consumer, whose routes take effect once for each event. Never rename a consumer: its name is its consumer
 	// group and part of the inbox key.
 	//
-	// The consumer reads the topics of its routes. If this process has no route for an event's type, but another live process of
-	// the consumer has, the event is parked for that process and blocks its key. Otherwise the event is skipped, and its inbox row
-	// says so. A route that you add later gets skipped events only through ledger.RefillRequest.Skipped. An event without any type
-	// becomes a dead letter. A route without a Type gets both kinds.
+	// The consumer reads the topics of its routes. A route without a Type gets every event of its topic that no other route matches. If
+	// no route matches an event at all:
+	//   - If another live process of the consumer has a route for the type, as during a rollout, the event is parked for that process.
+	//     Later events of its key wait.
+	//   - Otherwise the event is skipped, and its inbox row says so. A route that you add later gets the skipped events only if you ask
+	//     for them with ledger.RefillRequest.Skipped.
+	//   - An event that has no type becomes a dead letter.
 	//
-	// In its handlers, outbox.InTx and pgxtx.Run join the handler's transaction. Events that they write inherit from the handled
-	// event, and have the same ids if it is handled again after a restore: see InheritCause and DeriveEventIDs of middleware.Dedup.
+	// In the consumer's handlers, outbox.InTx and pgxtx.Run join the handler's transaction. An event that a handler writes inherits
+	// metadata, such as the correlation id, from the handled event. It also gets the same event_id if the handler runs again after a
+	// restore of the database: see InheritCause and DeriveEventIDs of middleware.Dedup.
 	Consume(name string, config ConsumerConfig, routes ...Route) error
 
 	// Outbox returns the publisher for Event.Publish.
@@ -38,25 +42,31 @@ type Registrar interface {
 
 // ConsumerConfig has the settings of one consumer. A zero field takes the value of the pipeline's or router's Config.
 type ConsumerConfig struct {
-	// Retry configures the retries within a delivery, and Park the later rounds. Each replaces the whole shared setting.
+	// Retry configures the immediate retries of a failed event. Park configures the later tries, for which the event waits in the
+	// inbox. Each replaces the pipeline's whole Retry or Park: the fields are not merged.
 	//
-	// A Call route has other defaults. It parks a failed call at once, unless Retry has MaxRetries. It has rounds for a day, unless Park
-	// has MaxRounds. To turn its parking off, set Park to an empty middleware.Park. One with only Policy: inbox.Block is empty too.
+	// A Call route has other defaults. It makes no immediate retries, unless you set Retry.MaxRetries. It parks the event and tries it
+	// for a day, unless you set Park.MaxRounds. To turn its parking off, set Park to an empty middleware.Park. A Park that only sets
+	// Policy to inbox.Block, the default, also counts as empty.
 	Retry *middleware.Retry
 	Park  *middleware.Park
 
-	// StartNewest makes a new consumer skip the events that were sent before it first runs. StartAt skips those before a time. Either
-	// replaces the pipeline's start settings, and has no effect on a topic where the consumer has a cursor or an offset. Set at most
-	// one. Package router refuses them: configure its subscribers instead. Default: a new consumer gets the past that the broker has kept without a gap.
+	// StartNewest makes a new consumer skip the events that were sent before it first runs. StartAt makes it skip the events before a
+	// time. Set at most one. By default, a new consumer also gets past events, as far back as the broker has them without a gap.
+	//
+	// Either field replaces the pipeline's start settings. Neither affects a topic in which the consumer already has a stored position.
+	// Package router refuses both: configure its subscribers instead.
 	StartNewest bool
 	StartAt     time.Time
 
 	// HandlerTimeout bounds one attempt. In a Call route, the call and each transaction have this time.
 	HandlerTimeout time.Duration
 
-	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key
-	// still wait for each other. Outside package pipeline, it only limits what the subscriber delivers. Parked events may
-	// use all of it. Without it, each topic's parked events have four workers, and borrow idle ones from Millrace's own subscribers.
+	// Parallelism is how many events the consumer handles at the same time in one process, over all its topics. Events of one key still
+	// wait for each other. Outside package pipeline, it is only an upper limit: your subscriber must deliver as many events at once.
+	//
+	// Parked events may use the whole Parallelism. If you do not set it, each topic has four workers for parked events. With Millrace's
+	// own subscribers, parked events also use the workers that are idle.
 	Parallelism int
 
 	// RateLimit limits how often the consumer's handlers and calls run, in all its processes together. Default: no limit.
@@ -67,16 +77,19 @@ type ConsumerConfig struct {
 	// Default: false.
 	NoCircuitBreaker bool
 
-	// IdempotencyKeyLifetime is how long the provider of a Call remembers an idempotency key. It counts from the first try whose outcome
-	// is unknown, also during a pause. No try begins that could end after it: the event becomes a dead letter, and its call is listed as
-	// unknown. A replay starts a new lifetime. It must be above HandlerTimeout, and does not apply to External.
-	// Default: 23h50m, or no limit if Park has MaxRounds.
+	// IdempotencyKeyLifetime is how long the system that a Call route calls remembers an idempotency key. A retry after this time could
+	// take effect twice. It must be above HandlerTimeout, and does not apply to External. Default: 23h50m, or no limit if Park has
+	// MaxRounds.
+	//
+	// The time counts from the first try whose outcome is unknown, even while the consumer is paused. If the next try could end too
+	// late, the event becomes a dead letter instead, and its call is listed as unknown. A replay starts the time again.
 	IdempotencyKeyLifetime time.Duration
 
-	// Batch is how many events may share one transaction, at most Parallelism. Set 1 to turn a shared Batch off.
+	// Batch is how many events may share one transaction, at most Parallelism. Set 1 to turn the pipeline's Batch off for this
+	// consumer.
 	Batch int
 
-	// Isolation is the level of the handlers' transactions. Without a shared setting, it is the database's default.
+	// Isolation is the level of the handlers' transactions. If the pipeline or router sets none either, it is the database's default.
 	Isolation inbox.Isolation
 
 	// NoTransaction makes the result of SubscriberWith an ordinary Watermill subscriber that drops copies. Its handler gets no
@@ -89,16 +102,20 @@ type ConsumerConfig struct {
 	// See middleware.IDFromDebezium. Default: false. Records of Millrace's own outbox need no setting.
 	DebeziumRouter bool
 
-	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. With it, an
-	// Event.OnSlice route gets one event at a time.
+	// Middleware wraps the routes in each attempt, inside the transaction. It also sees the events that are skipped. If you set
+	// Middleware, an Event.OnSlice route gets one event at a time.
 	Middleware []message.HandlerMiddleware
 }
 
-// RateLimit allows Events runs of a consumer's handlers and calls in each period Per. The zero value sets no limit.
+// RateLimit limits how often a consumer's handlers and calls run. For example, RateLimit{Events: 100, Per: time.Minute} allows 100 runs
+// a minute. The zero value sets no limit.
 //
-// The runs begin at even gaps, about 5 % below the rate, and idle time earns no burst. Retries and replays count. Duplicates, skipped
-// events and events that wait behind their key do not. Waiting uses up no attempt, time limit or connection. Each event has a
-// transaction of its own, so an Event.OnSlice route gets one event at a time, and the consumer cannot have a Batch.
+// The runs are spread evenly, about 5 % below the rate, and there is no burst after an idle time. Retries and replays count towards the
+// limit. Duplicates, skipped events and events that wait behind a parked event do not. An event that waits for its turn holds no
+// connection, and uses up neither an attempt nor its time limit.
+//
+// With a rate limit, each event has a transaction of its own, so an Event.OnSlice route gets one event at a time, and the consumer
+// cannot have a Batch.
 type RateLimit struct {
 	Events int
 	// Per is at most a day. Default: 1 s.

@@ -15,8 +15,9 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-// CQRSEvent returns the route of an event handler of Watermill's cqrs, in place of a processor. The handler finds its transaction with
-// event.TxFromContext or pgxtx.FromContext, and cqrs.OriginalMessageFromCtx works. A payload that does not unmarshal makes a dead letter.
+// CQRSEvent turns an event handler of Watermill's cqrs into a route for Consume, so you need no cqrs.EventProcessor. The handler finds
+// its transaction with event.TxFromContext or pgxtx.FromContext, and cqrs.OriginalMessageFromCtx works. A payload that does not
+// unmarshal makes a dead letter.
 func CQRSEvent(topic string, marshaler cqrs.CommandEventMarshaler, handler cqrs.GroupEventHandler) Route {
 	if handler == nil {
 		return Route{Topic: topic}
@@ -54,7 +55,8 @@ func cqrsRoute(topic string, marshaler cqrs.CommandEventMarshaler, empty func() 
 	return declare(topic, name, route)
 }
 
-// Marshaler makes declarations the marshaler of cqrs buses and handlers. Each needs a Go type of its own:
+// Marshaler is a marshaler for the buses and handlers of Watermill's cqrs, made from a list of your [Event] declarations. It finds a
+// declaration by the payload's Go type, so each declaration needs a different type:
 //
 //	marshaler := handlers.Marshaler{Deposited, Withdrawn}
 //

@@ -2,7 +2,8 @@
 // event was handled, so each event takes effect once. A Watermill handler with [ConsumerConfig.NoTransaction] instead runs at least once,
 // and later copies are dropped.
 //
-// Declare each type of event once, as an [Event]. The events of one aggregate arrive in order:
+// Declare each type of event once, as an [Event]. An aggregate is the business object that an event is about, such as one order. The
+// events of one aggregate arrive in order:
 //
 //	var paid = handlers.Event[Payment]{
 //		Topic: "orders", Type: "order.paid",
@@ -28,7 +29,8 @@
 //
 // # Handle
 //
-// A consumer is a name with its routes. Add it to a [Registrar], which is your pipeline or the test kit:
+// A route gives one type of event to one of your functions. A consumer is a name with a list of routes. Add it to a [Registrar], which
+// is your pipeline or the test kit:
 //
 //	bill := func(ctx context.Context, tx *sql.Tx, p Payment) error { ... }              // write through tx
 //	send := func(ctx context.Context, key string, p Payment) (Receipt, error) { ... }   // pass key as the idempotency key
@@ -42,8 +44,11 @@
 //   - [Call] calls another system, such as an HTTP API, outside any transaction. It has retries and a circuit breaker.
 //   - [Event.OnSlice] writes many events with one statement, for throughput.
 //
-// [Event.Listen] runs a function in every replica, for example to clear a cache. [ConsumerConfig] sets retries, time limits and a
-// rate limit. An error of event.Permanent, or an undecodable payload, makes the event a dead letter at once.
+// [Event.Listen] runs a function in every replica, for example to clear a cache. [ConsumerConfig] sets retries, time limits and a rate
+// limit.
+//
+// If your function returns an error marked with event.Permanent, or the payload cannot be decoded, the event becomes a dead letter at
+// once: it is stored for an operator, and not retried. Package pipeline defines the other terms, such as inbox and parked.
 //
 // Inside a handler, [EventFromContext] returns the event's id and version. [Projection] stops a late version from overwriting a newer
 // one, and [Sequence] detects missing versions. For a pgx.Tx, wrap your function in pgxtx.Handler.

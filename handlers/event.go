@@ -47,12 +47,13 @@ type Event[T any] struct {
 	TenantID func(T) string
 
 	// Version is the version of the payload's schema. The default is 1. Raise it when a field is removed or changes its type, and
-	// deploy the consumers first, or in the same release. An event of a newer version waits for a live process of its consumer
-	// that knows the version. Without one, it becomes a dead letter with ErrNewerVersion.
+	// deploy the consumers first, or in the same release. If a process gets a newer version than it knows, it leaves the event to a
+	// live process of the same consumer that knows the version. If there is no such process, the event becomes a dead letter with
+	// ErrNewerVersion.
 	Version int
 
-	// Upcasters has, under each earlier version, the function that converts its payload to the next version. Upcasters.Add has
-	// the rules for these functions.
+	// Upcasters converts old payloads. Upcasters[1] converts version 1 to version 2, Upcasters[2] converts 2 to 3, and so on.
+	// Upcasters.Add has the rules for these functions.
 	Upcasters map[int]func(payload []byte) ([]byte, error)
 
 	// Codec converts between T and the payload. The default is protobuf's binary format if T is a pointer to a generated message,
@@ -96,13 +97,15 @@ func (e Event[T]) version() int { return cmp.Or(e.Version, 1) }
 // Publish writes the event in the transaction that ctx carries: that of a handler, of outbox.JoinTx or of pgxtx.Join. It returns
 // event.ErrNoTx without one, and otherwise the errors of outbox.Publisher.Publish.
 //
-// An event with an aggregate takes the next version, as from outbox.NextVersion, and locks the aggregate until the transaction ends.
-// That lock comes too late for a payload that you computed from your tables, so lock those rows when you read them. If your tables
-// keep the version, pass event.Aggregate. Publish does not reliably continue from versions that you passed earlier: before you stop
-// passing them, set the counters as outbox.Tables.NextVersion says.
+// If the event has an aggregate, Publish gives it the aggregate's next version, as outbox.NextVersion does. This locks the aggregate
+// until the transaction ends. The lock does not protect what you read before Publish. So if you compute the payload from your tables,
+// lock those rows when you read them.
 //
-// In a handler, the event inherits cause, correlation id, tenant and trace from the handled event, unless attributes or TenantID
-// set them. It inherits the key only if it has neither key nor aggregate.
+// If your own tables keep the version, pass it with event.Aggregate. Your own versions do not advance Millrace's counter. So before you
+// stop passing them, set the counters as outbox.Tables.NextVersion describes.
+//
+// In a handler, the event inherits cause, correlation id, tenant and trace from the handled event, unless attributes or TenantID set
+// them. It inherits the partition key only if it has no key and no aggregate of its own.
 func (e Event[T]) Publish(ctx context.Context, to *outbox.ContextPublisher, value T, attributes ...event.Attribute) error {
 	msg, err := e.message(ctx, value, attributes)
 	if err != nil {

@@ -32,8 +32,9 @@ type External struct {
 	DB *sql.DB
 	// Schema is the schema of the inbox. Default: inbox.DefaultSchema.
 	Schema string
-	// Consumer names the consumer that makes the call. Default: the consumer whose handler the context comes from. Set it only
-	// outside a handler. Do uses another consumer's name as given, but logs an error: the two would share one call for each event.
+	// Consumer names the consumer that makes the call. Default: the consumer whose handler the context comes from. Set it only outside
+	// a handler. If a handler sets the name of another consumer, Do uses this name, but logs an error, because both consumers would
+	// share one call for each event.
 	Consumer string
 	// EventID names the event that causes the call. Default: the event that the context's handler is handling.
 	EventID string
@@ -58,16 +59,19 @@ func (x External) Validate() error {
 // call within the handler; never rename it. key is a UUID that is the same in every attempt, and differs for each consumer, event
 // and step. After call returns, Do takes up to 10 s to record the outcome, even if ctx has ended.
 //
-// If the other system refuses the call permanently, return the refusal as an outcome, so the next attempt finds it. An error of
-// call is returned unchanged and not recorded, so the next attempt calls again. Mark it with Refused if nothing has happened.
+// If the other system refuses the call permanently, return the refusal as an outcome, so the next attempt finds it. An error of call is
+// returned unchanged and not recorded, so the next attempt calls again. Mark it with Refused if the other system has certainly not
+// carried out the request.
 //
-// Such an error uses up an attempt, even if the other system is down. Use Park to wait for the system. Or wrap the error in
+// An error of call uses up an attempt, even if the other system is down. Use Park to wait for the system. Or wrap the error in
 // inbox.ErrInfrastructure: the event is then delivered again until the system is back, and its partition waits. Database and
 // configuration errors always match inbox.ErrInfrastructure.
 //
-// Under Dedup, only one attempt of an event runs Do at a time. Attempts can still overlap after a process was frozen. They all
-// return the outcome that was recorded first. While a Call route of another process makes the same step, Do waits for its outcome.
-// After half the time of ctx, it returns inbox.ErrInfrastructure instead, so that wait uses up no attempt.
+// Under Dedup, only one attempt of an event runs Do at a time. Attempts can still overlap after a process was frozen. They all return
+// the outcome that was recorded first.
+//
+// If a [Call] route in another process is running the same step for the event, Do waits for its outcome. When half the time until the
+// deadline of ctx has passed, Do gives up with inbox.ErrInfrastructure, which does not count as a failed attempt.
 func (x External) Do(ctx context.Context, step string, call func(ctx context.Context, key string) (outcome []byte, err error)) ([]byte, error) {
 	x.identify(ctx)
 	x.nameConsumer(ctx)

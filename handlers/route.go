@@ -23,8 +23,9 @@ type Route struct {
 // declared is what Event and the cqrs functions know about their routes. Only package delivery can read it.
 type declared = delivery.Declared
 
-// ByRoute returns a handler for each topic of the routes, which chooses as Registrar.Consume describes. Use it only on a router of your
-// own. The logger gets one line for each skipped type, and may be nil. The error names every invalid route.
+// ByRoute turns routes into Watermill handlers, one for each topic. Each handler chooses a route by the event's type, as
+// Registrar.Consume describes. Use it only on a router of your own. The logger gets one line for each skipped type, and may be nil. The
+// error names every invalid route.
 func ByRoute(routes []Route, logger watermill.LoggerAdapter) (map[string]message.NoPublishHandlerFunc, error) {
 	topics, err := delivery.ByTopic(routes, func(r Route) delivery.Route {
 		return delivery.Route{Topic: r.Topic, Type: r.Type, Handler: r.Handler}

@@ -12,24 +12,29 @@ import (
 	"github.com/millrace-go/millrace/internal/process/series"
 )
 
-// Every declares a series: while r runs, it publishes the event at each instant of a cron expression in a time zone.
+// Every publishes the event on a schedule, given as a cron expression and a time zone, for as long as r runs. The schedule is called a
+// series, and each of its events a tick.
 //
 //	err := dayEnded.Every(r, "berlin", "0 3 * * *", "Europe/Berlin", func(at time.Time) Day { return Day{At: at} })
 //
-// Declare it in any number of processes: each tick is published once, by the database's clock. After a time in which none of them
-// ran, one tick catches up, for the last missed instant. A new series begins with its next instant. The role needs a writer's rights.
+// You can call Every in any number of processes: each tick is published once, by the database's clock. If ticks were missed because no
+// process ran, only the last missed tick is published. A new series begins at its next scheduled time. The database role needs the
+// rights to write events.
 //
-// The key names the series among those of this declaration, in 1 to 255 bytes of UTF-8. Keep it when you change the schedule. It is
-// also the partition key, unless the event has an aggregate or a key of its own. If several databases send the series to one
-// topic, give each its own key or event.Tenant. Otherwise their ticks have one event_id, and consumers drop all but the first.
+// The key, "berlin" above, distinguishes several series of the same Event. It has 1 to 255 bytes of UTF-8. Keep it when you change the
+// schedule. It is also the partition key, unless the event has an aggregate or a key of its own. If several databases send the series
+// to one topic, give each its own key or event.Tenant. Otherwise their ticks have the same event_id, and consumers drop all but the
+// first.
 //
-// The expression has the five fields of crontab, or is a name such as @daily. The day L is a month's last. The zone is a name such as
-// "UTC". A time of day that daylight saving skips ticks after the change, 02:30 at 03:30. A time that it repeats ticks the first
-// time only, unless the expression matches every hour.
+// The expression has the five fields of crontab, or is a name such as @daily. L as the day means the last day of the month. The zone is
+// a name such as "UTC".
 //
-// value returns the payload for an instant, which is in the series' zone. Compute it from that instant alone, because a tick that is
-// repeated after a restore has the same event_id. If value panics or the outbox refuses the event, the process logs that and tries
-// again each second.
+// When daylight saving skips an hour, a tick for 02:30 comes at 03:30. When it repeats an hour, the tick comes only at the first 02:30,
+// unless the expression matches every hour.
+//
+// The function value returns a tick's payload. It gets the scheduled time, in the series' zone. Compute the payload from this time
+// alone, because a tick that is repeated after a restore has the same event_id. If value panics or the outbox refuses the event, the
+// process logs that and tries again each second.
 func (e Event[T]) Every(r Registrar, key, cron, zone string, value func(at time.Time) T, attributes ...event.Attribute) error {
 	table, err := timetable.Parse(cron, zone)
 	errs := []error{err, e.Validate()}

@@ -13,7 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-// Item is one event of a slice.
+// Item is one of the events that a handler of [Event.OnSlice] gets.
 type Item[T any] struct {
 	// Value is the payload in its current version.
 	Value T
@@ -21,8 +21,8 @@ type Item[T any] struct {
 	Message *message.Message
 }
 
-// Fail returns an error that names this event as the cause of err. Return it from your handler, which spares the search for that
-// event. It returns nil if err is nil.
+// Fail returns an error that names this event as the cause of err. Return it from your handler, so that Millrace need not split the
+// slice to find the bad event. It returns nil if err is nil.
 func (i Item[T]) Fail(err error) error {
 	if err == nil {
 		return nil
@@ -33,32 +33,32 @@ func (i Item[T]) Fail(err error) error {
 // OnSlice returns the route that calls handle with several events of this type and one transaction, so that one statement can
 // write them all. For a pgx.Tx, pass pgxtx.Handler(handle).
 //
-// A slice has 1 to 500 events and at most 4 MiB, unless one event is larger. It takes what has arrived and never waits for more.
-// It has no duplicate and no event of a blocked key. It may have several events of one key, in order. A key is in one open slice
-// at a time. Its events may belong to different tenants.
+// A slice has 1 to 500 events and at most 4 MiB, unless one event is larger. It takes what has arrived and never waits for more. It
+// contains no duplicate, and no event that must wait behind a parked event. It may have several events of one key, in order. Two slices
+// that are handled at the same time never share a key. The events of a slice may belong to different tenants.
 //
 // # Failures
 //
-// After an error or a panic, the whole transaction is rolled back. If the error is from Item.Fail, handle runs again without that
-// event and the later ones of its key. Otherwise it runs with each half of the slice, and so on. None of this counts as an attempt.
-// A repeated call gets the same items, so do not change them.
-// The failed event then gets its attempts in a slice of one, and is parked or becomes a dead letter as under On.
+// After an error or a panic, the whole transaction is rolled back. If the error is from Item.Fail, handle runs again without that event
+// and the later ones of its key. Otherwise Millrace searches for the bad event: it calls handle with each half of the slice, and splits
+// a failing half again. These calls do not count as attempts. A repeated call gets the same items, so do not change them. The failed
+// event then gets its attempts in a slice of one, and is parked or becomes a dead letter as under On.
 //
 // After an error of event.RetryAfter, the slice is not halved: all its events are parked, or only the one that Item.Fail names.
 //
-// A slice waits for a lock only as long as an inbox.Batch does, and is then halved too. If handle commits or rolls back, all events of
-// its slice can become dead letters.
+// A slice is also split in half if it waits too long for a database lock. The limit is the same as for an inbox.Batch. If handle
+// commits or rolls back, all events of its slice can become dead letters.
 //
 // # Slices of one
 //
-// Only a consumer that reads directly from a kafka.Subscriber or pgbroker.Subscriber gets longer slices, as in a pipeline.
-// They do not pass the middleware of Watermill's router. These always come in slices of one:
+// A slice can have several events only if the consumer reads directly from a kafka.Subscriber or pgbroker.Subscriber, as it does in a
+// pipeline. These slices bypass the middleware of Watermill's router. The following events always come one at a time:
 //   - the events of other subscribers, of router.Mount, and of the test kit unless they come from the function millracetest.Deliver,
 //   - the events of a consumer with Middleware, which wraps one event in its transaction,
-//   - a record without an event_id, because middleware such as middleware.IDFromUUID or CloudEvents may supply its id;
-//     records that ConsumerConfig.DebeziumRouter identifies share slices, unless they have a Watermill UUID or are CloudEvents,
+//   - a record without an event_id, because middleware such as middleware.IDFromUUID or CloudEvents may supply its id; records that
+//     ConsumerConfig.DebeziumRouter identifies share slices, unless they have a Watermill UUID or are CloudEvents,
 //   - an event that has failed and is attempted again; events that have only waited, such as refilled ones, share slices,
-//   - a partition's first 16 events after a start, which get crash notes.
+//   - a partition's first 16 events after a start, which are watched in case one of them crashes the process.
 //
 // The context belongs to no single event. So EventFromContext fails, and events that handle writes inherit nothing and keep their
 // generated ids. Set their cause and their id yourself.

@@ -10,9 +10,10 @@ import (
 )
 
 // Schedule sets a timer in the transaction that ctx carries. When the database's clock reaches at, a relay publishes the event. Only
-// then does the event get its time and its aggregate's next version. It inherits from a handled event as in Publish.
+// then does the event get its time and its aggregate's next version. If you call Schedule in a handler, the event inherits metadata
+// from the handled event, as with [Event.Publish].
 //
-// The key names the timer among those of this declaration, for example by an order's id. A waiting timer with that key is replaced.
+// The key, such as an order's id, distinguishes the timers of the same Event. A waiting timer with that key is replaced.
 // outbox.ContextPublisher.Schedule has the limits and errors.
 func (e Event[T]) Schedule(ctx context.Context, to *outbox.ContextPublisher, key string, at time.Time, value T, attributes ...event.Attribute) error {
 	if err := e.checkTimer(to); err != nil {

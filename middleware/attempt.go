@@ -21,9 +21,11 @@ import (
 // If the message was acknowledged too early to be nacked, Drain returns ErrOrder.
 //
 // Put Drain outside all middleware that makes dead letters. Outer middleware that commits on a nil error must check the message's
-// context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown. If that repeats for 30 s, Drain names the
-// event on standard error. Watermill's Timeout leaves an ended context on the message. Drain replaces it with the delivery's
-// context and keeps its values, so that an outer PoisonQueue can publish the message.
+// context itself. Put Timeout inside Drain, because an outer deadline looks like a shutdown. If an outer deadline keeps ending an
+// event's deliveries for 30 s, Drain names the event on standard error.
+//
+// Watermill's Timeout leaves an ended context on the message. Drain replaces it with the delivery's context and keeps its values, so
+// that an outer PoisonQueue can publish the message.
 func Drain(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		delivery.GrowStack(false) // the router starts a goroutine for each message

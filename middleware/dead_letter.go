@@ -34,7 +34,7 @@ const (
 	FirstErrorPoisonedKey = delivery.FirstErrorKey // "first_error_poisoned"
 	// StackPoisonedKey is the beginning of the stack after a panic.
 	StackPoisonedKey = delivery.StackKey // "stack_poisoned"
-	// AttemptsPoisonedKey is the number of attempts before this death.
+	// AttemptsPoisonedKey is the number of attempts before the event became a dead letter this time.
 	AttemptsPoisonedKey = delivery.AttemptsKey // "attempts_poisoned"
 	// PartitionPoisonedKey and OffsetPoisonedKey locate the original record.
 	PartitionPoisonedKey = delivery.PartitionKey // "partition_poisoned"
@@ -46,22 +46,25 @@ const (
 )
 
 // DeadLetter stores a failed message and then acknowledges it. Without DB, it only publishes a dead-letter record through any
-// Publisher, as Watermill's PoisonQueue does. Like that, it leaves ReasonPoisonedKey in the message's metadata for outer middleware.
+// Publisher, as Watermill's PoisonQueue does. Like PoisonQueue, it leaves ReasonPoisonedKey in the message's metadata for outer
+// middleware.
 //
 // With DB, one transaction stores the whole event in the inbox, ready for a replay, and publishes the record to Topic. Publisher
 // must write in the transaction of the message's context, as outbox.NewContextPublisher does. Without Publisher, only the inbox
 // row is written. If another delivery has dealt with the event meanwhile, the message is only acknowledged.
 //
-// With DB, use a pipeline's Subscriber, or run an inbox.Subscriber for each consumer. Both emit parked and replayed events.
-// Even without Park, a replay blocks its record key, and DeadLetter stores later messages of that key unchanged behind it.
-// With DB, deliveries also wait here while their consumer is paused: see inbox.Store.Pause.
+// With DB, something must deliver the parked and replayed events from the inbox. So use a pipeline's Subscriber, or run an
+// inbox.Subscriber for each consumer. You need this even without Park: while a replayed event is unfinished, DeadLetter stores later
+// messages with the same record key in the inbox, unchanged, to keep their order.
+//
+// With DB, messages also wait in this middleware while their consumer is paused: see inbox.Store.Pause.
 //
 // # The record
 //
 // The record has the original payload and metadata, and the metadata keys of this package:
-//   - event_id is "dlq:<consumer>:<event_id>:<n>" for the n-th death. A hash replaces <event_id> if the id would be too long. A
-//     random UUID replaces it if the outbox has that id already. That can happen after the inbox row was deleted, or if names
-//     contain colons.
+//   - event_id is "dlq:<consumer>:<event_id>:<n>" when the event becomes a dead letter for the n-th time. A hash replaces <event_id> if
+//     the id would be too long. A random UUID replaces it if the outbox has that id already. That can happen after the inbox row was
+//     deleted, or if names contain colons.
 //   - original_event_id is the event's own id. Aggregate, version, kind and deliver_at also get the prefix "original_".
 //   - The partition key is the original record key if that is text. A binary key is only in key_poisoned.
 //   - Error texts are escaped and cut to fit MaxBytes. Row data that database errors quote is removed.
@@ -72,9 +75,10 @@ const (
 //
 // # Events that crash the process
 //
-// With DB, DeadLetter finds an event whose handler ends the process, for example by a stack overflow or by using all memory. It
-// counts the processes that die while they handle the event, without having begun to close. Before the last three of MaxCrashes,
-// all other handlers under a DeadLetter wait, so that the event runs alone. It then becomes a dead letter of inbox.ClassCrash.
+// With DB, DeadLetter finds an event whose handler ends the process, for example by a stack overflow or by using all memory. It counts
+// the processes that die while they handle the event, except during a shutdown. After MaxCrashes, the event becomes a dead letter of
+// inbox.ClassCrash. To avoid blaming the wrong event, the last three of these tries run alone: all other handlers under a DeadLetter
+// wait meanwhile.
 //
 // # Errors
 //
@@ -87,13 +91,15 @@ const (
 // that and still writes the inbox row. It does the same if the role may not publish, or if the record would come back to this
 // consumer.
 //
-// # Errors that never pass
+// # Infrastructure errors that persist
 //
-// A serialization failure, a deadlock or a lack of resources in your handler's own statement uses up no attempts. With DB, an event
-// that has such errors for 30 s is parked and blocks its key, even without Park. It gets further rounds with Park's delays, and
-// becomes a dead letter only after Park.MaxRounds, if you set that. Outages, waits for a lock and your own inbox.ErrInfrastructure
-// park nothing. An event whose record Publisher keeps refusing is parked too. If its own error is permanent, it becomes a dead letter
-// without a record.
+// Some errors of your handler's own statements usually go away, so they do not count as attempts: a serialization failure, a deadlock
+// or a lack of resources. With DB, an event that keeps getting them for 30 s is parked, even without Park, and later events of its key
+// wait. It is tried again with Park's delays, and becomes a dead letter only if you set Park.MaxRounds. An event is never parked for an
+// outage, a wait for a lock, or an inbox.ErrInfrastructure that you return yourself.
+//
+// An event is also parked if Publisher keeps refusing its dead-letter record. But if the handler's error was permanent, the event
+// becomes a dead letter in the inbox, and no record is published.
 type DeadLetter struct {
 	// DB is the database of the inbox.
 	DB *sql.DB
@@ -111,9 +117,9 @@ type DeadLetter struct {
 	MaxBytes int
 	// Park gives a failed event more rounds before it becomes a dead letter. It needs DB and is off by default.
 	Park Park
-	// MaxCrashes is how many processes in a row may die while they handle one event. The default is 7, the minimum 4. A SIGKILL
-	// looks like a crash, so keep the number above the kills that one slow event may meet. The first crash is usually not counted.
-	// NoCrashLimit turns the count off.
+	// MaxCrashes is how many processes in a row may die while they handle one event. The default is 7, the minimum 4. A SIGKILL looks
+	// like a crash, so choose a number above how often your process might be killed during one slow event. The first crash is usually
+	// not counted. NoCrashLimit turns the count off.
 	MaxCrashes int
 	// Logger gets one error line for each dead letter, and names events that keep failing, without the payload. Nil logs nothing.
 	Logger watermill.LoggerAdapter

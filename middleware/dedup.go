@@ -37,12 +37,17 @@ var (
 //
 // # Pauses
 //
-// While the consumer is paused (inbox.Store.Pause), a message waits for the resume. If its context ends or has a deadline, Dedup
-// nacks the message and returns nil, as [Drain] does, so the wait never counts as a failure.
-// If outer middleware has passed on a copy, a subscriber that is not Millrace's misses that nack. Dedup then keeps the message until
-// the resume, even through the router's CloseTimeout, and returns an infrastructure error, which a PoisonQueue can take.
-// Without a router, Dedup returns such an error instead of nil.
-// Events from the inbox do not wait. Under Watermill's Deduplicator or InstantAck, Dedup logs that the pause cannot hold.
+// While an operator has paused the consumer (inbox.Store.Pause), each message waits in Dedup until the consumer is resumed. If the
+// message's context ends or has a deadline, Dedup nacks the message and returns nil, as [Drain] does. So the wait never counts as a
+// failure.
+//
+// A pause works differently in these cases:
+//   - If outer middleware has passed on a copy of the message, only Millrace's own subscribers notice the nack. With any other
+//     subscriber, Dedup waits until the pause ends, even beyond the router's CloseTimeout. It then returns an infrastructure error,
+//     which a PoisonQueue can treat as a failure.
+//   - If you call Dedup without a router, it returns an infrastructure error instead of nil.
+//   - Parked and replayed events, which come from the inbox, do not wait in Dedup.
+//   - Under Watermill's Deduplicator or InstantAck, the pause cannot work, and Dedup logs this.
 //
 // # Returned messages
 //
@@ -59,12 +64,16 @@ var (
 //
 // Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup logs
 // [ErrOrder], and intervenes when it sees that an event would be lost or an effect doubled.
-// Add IgnoreErrors and Duplicator before Dedup too, and leave AckCommandHandlingErrors of cqrs off. Otherwise the writes of a failed
-// or repeated handler are committed. Dedup logs the first two if they follow it directly; see also [CheckOrder].
-// The batches of a relay on the same router skip Dedup, as do the messages without an id that Watermill's forwarder sends.
 //
-// Watermill's Requeuer gets each poison message of an event, with its event_id unchanged. For any other handler of a poison topic,
-// the event's second poison message is a duplicate. Dedup logs that once.
+// Add IgnoreErrors and Duplicator before Dedup too, and leave AckCommandHandlingErrors of cqrs off. Otherwise the writes of a failed or
+// repeated handler are committed. Dedup logs IgnoreErrors and Duplicator if they follow it directly; see also [CheckOrder].
+//
+// If a relay runs on the same router, Dedup passes its messages on unchanged. It also passes on the messages without an id that
+// Watermill's forwarder sends.
+//
+// If an event fails several times, PoisonQueue publishes it several times with the same event_id. Dedup lets all these messages through
+// to Watermill's Requeuer, with the event_id unchanged. Any other handler of the poison topic gets only the first. Dedup drops the
+// others as duplicates, and logs this once.
 //
 // # Errors
 //
@@ -79,8 +88,9 @@ type Dedup struct {
 	// Consumer is the consumer's name. The default is the name of the router's handler. Each consumer handles each event once, so
 	// never change the name. Handlers of two services on one database need different names too.
 	//
-	// Leave it empty in a router's AddMiddleware. Otherwise all handlers share their inbox rows, and each event_id reaches only one of
-	// them. Dedup logs that. To choose a name, add a Dedup to that handler alone. A handler of replays takes the name from the inbox.
+	// Leave Consumer empty if you add Dedup to a whole router. Otherwise all handlers share their inbox rows, and each event_id reaches
+	// only one of them. Dedup logs that. To choose a name, add a Dedup to that handler alone. For a parked or replayed event, the name
+	// comes from its inbox row.
 	Consumer string
 	// Schema is the schema of the inbox. The default is inbox.DefaultSchema.
 	Schema string
@@ -97,18 +107,19 @@ type Dedup struct {
 	Outbox message.Publisher
 	// OutboxTopic receives the returned messages. The default is the handler's publish topic on the router.
 	OutboxTopic string
-	// DeriveEventIDs gives a follow-up the same event_id each time its cause is handled, for example after a restore of the database.
-	// Follow-ups are the events that your handler returns, or writes in its transaction with a publisher of package outbox or pgxtx.
-	// The default is false.
+	// DeriveEventIDs gives a follow-up the same event_id each time the incoming event is handled, for example after a restore of the
+	// database. Follow-ups are the events that your handler returns, or writes in its transaction with a publisher of package outbox or
+	// pgxtx. The default is false.
 	//
-	// It replaces only an id that event.New generated, and not inside an envelope. The new id is derived from consumer, incoming
-	// event_id, topic, event type, and the number of earlier follow-ups with that topic and type. So write them in a fixed order.
-	// Your message keeps the generated id: if your handler stores an id or puts it into a payload, choose it with event.WithID.
+	// It replaces only an id that event.New generated, and not inside an envelope of Watermill's forwarder. The new id is derived from
+	// consumer, incoming event_id, topic, event type, and the number of earlier follow-ups with that topic and type. So write them in a
+	// fixed order. Only the stored event gets the new id, and your message keeps the generated one. So if your handler stores an id or
+	// puts it into a payload, choose it with event.WithID.
 	DeriveEventIDs bool
 	// InheritTenant gives the tenant of the incoming event to each follow-up that has none. The default is false.
 	InheritTenant bool
-	// InheritCause links the events that your handler writes to the outbox like the messages that it returns: they get cause,
-	// correlation id, trace context and key. The default is false.
+	// InheritCause links each event that your handler writes to the outbox to the incoming event. The new event gets causation_id,
+	// correlation_id, trace context and key, as a returned message always does. The default is false.
 	InheritCause bool
 
 	// JoinTransactions makes outbox.InTx and pgxtx.Run join the handler's transaction, like outbox.JoinTx. By default they begin a
@@ -126,8 +137,8 @@ type Dedup struct {
 	// Batch is how many concurrent events may share a transaction, at most inbox.MaxBatchSize. With 0, the default, or 1, each event
 	// has its own transaction. Use it for handlers of a few statements; see inbox.Batch.
 	//
-	// Your subscriber should deliver four to eight times as many messages at once, because they spread over up to 16
-	// transactions. If another event of the batch fails, your handler may be rolled back and called again in the same attempt.
+	// Your subscriber should deliver four to eight times Batch messages at once, because they spread over up to 16 transactions. If
+	// another event of the batch fails, your handler may be rolled back and called again in the same attempt.
 	Batch int
 	// BatchWait is how long an event waits for its batch to fill. By default it starts at once: see inbox.BatchConfig.Wait.
 	BatchWait time.Duration

@@ -17,11 +17,11 @@ var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before Dead
 // middleware of this package if a producer uses plain Watermill. A message that was published twice then takes effect once, and so
 // does an event that both Watermill's forwarder and the relay have sent.
 //
-// The producer must give each event its own UUID. A message whose UUID is empty or not a valid event_id is left as it is.
-// IDFromUUID also leaves a message of kafka.Subscriber whose Unmarshaler makes a new UUID in each call.
+// The producer must give each event its own UUID. A message whose UUID is empty or not a valid event_id is left as it is. A message of
+// kafka.Subscriber also stays as it is if the Unmarshaler makes up a new UUID in each call.
 //
-// A consumer that ran without IDFromUUID knows its earlier events by derived ids. Add it while that consumer has nothing left to
-// read, and do not read those records again.
+// Adding IDFromUUID to an existing consumer changes the ids of its events, so the inbox does not recognise the records that were
+// handled before. Add it while the consumer has nothing left to read, and do not read the earlier records again.
 func IDFromUUID(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		if !delivery.KnownByUUID(msg) {

@@ -8,9 +8,11 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-// Park configures further rounds for an event whose retries have failed. The event waits in the inbox while its partition
-// continues. An inbox.Subscriber emits it again after growing delays with jitter. The zero value parks only an event whose
-// error never passes (see DeadLetter), or whose handler returns event.RetryAfter.
+// Park configures later tries for an event whose immediate retries have failed. The event is parked: it waits in the inbox while its
+// partition continues. An inbox.Subscriber delivers it again after growing delays with jitter. Each of these deliveries is a round.
+//
+// With the zero value, an event is parked only if its handler returns event.RetryAfter, or if it keeps causing an infrastructure error,
+// as [DeadLetter] describes.
 //
 // A permanent error makes a dead letter at once. A replayed dead letter gets only one round.
 type Park struct {

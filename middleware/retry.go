@@ -22,8 +22,8 @@ const (
 // delivery's context ends, the subscriber closes, or another member waits for the partition (event.Stopping). The message is then
 // delivered again.
 //
-// Each delivery counts its own attempts. An event that always fails gets 1+MaxRetries attempts from each process that receives it:
-// with the defaults 4, and at most 20 if its partition moves through five replicas. Only the rounds of Park are shared.
+// Each delivery counts its own attempts. An event that always fails gets 1+MaxRetries attempts from each process that receives it: with
+// the defaults 4, and at most 20 if its partition moves through five replicas. Only the rounds of [Park] are counted across processes.
 //
 // The kind of error decides what happens:
 //   - A transient error is retried up to MaxRetries times, and then returned as a *RetryError.

@@ -8,7 +8,7 @@
 //   - Use the pipeline's Outbox where a missing transaction or a repeated id must be an error.
 //   - In new code with typed payloads, publish a declaration of package handlers to that Outbox.
 //
-// [JoinTx] begins or joins a transaction, and puts it into the context, where the last three find it:
+// [JoinTx] begins or joins a transaction, and puts it into the context. The pipeline's Publisher and Outbox find it there:
 //
 //	err := outbox.JoinTx(ctx, p.DB(), func(ctx context.Context, tx *sql.Tx) error {
 //		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", order); err != nil {
@@ -20,14 +20,21 @@
 // Without a pipeline, [NewContextPublisher] returns the outbox's publisher.
 // For a pgx transaction, use package pgxtx.
 //
-// Create the tables with package migrations first. Only an erasure updates an event's row. With the default settings, everything
-// here works behind a pooler in transaction mode.
+// Create the tables with package migrations first. An event's row is not updated after it is written, unless package erasure removes
+// its content. With the default settings, everything here works behind a pooler in transaction mode.
 //
 // # For relays and operators
 //
-// A service can skip the rest. [Subscriber] is the relay, which package forwarder runs for you. It reads events under a lease and
-// writes a receipt for each event that the broker acknowledges. [Operator] shows and repairs the events that could not be sent, as
-// the command and the console do.
+// A service can skip the rest. [Subscriber] is the relay, which reads committed events so that they can be sent. Package forwarder runs
+// it for you. [Operator] shows and repairs the events that could not be sent, as the command millrace and the web console do. Their
+// comments use these words:
+//   - An event's position is its number in the outbox. Its aggregate is the business object that it is about, such as one order.
+//   - A shard is a part of the outbox. One relay at a time owns it, under a lease that the relay must keep renewing.
+//   - A receipt records that the broker has acknowledged an event.
+//   - A parked event is set aside unsent, for example because the broker refused it or it is not due yet.
+//   - A quarantined event is a parked event that the relay has given up. It waits for an operator.
+//   - A held topic takes no events for now, for example because it is missing. Its events wait in the outbox.
+//   - The audit is the table that records what operators have changed.
 package outbox
 
 // The names of the files say whom they serve.

@@ -42,8 +42,8 @@ var (
 
 // Operator shows what is in the outbox and changes what relays do with it. It never changes an event's row in the outbox table.
 //
-// Each change commits together with its audit entry and raises outbox_control.version, which tells the relays to read again. A
-// change to a parked event overrides the relay's next step, unless the relay has sent the event already.
+// Each change commits together with its audit entry and raises outbox_control.version, which tells the relays to read again. If you
+// change a parked event while a relay is working on it, your change wins, unless the relay has already sent the event.
 //
 // An Operator keeps no state and is safe for concurrent use. Two changes to the same event run one after the other, and the
 // second sees the result of the first.

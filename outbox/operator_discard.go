@@ -16,8 +16,9 @@ import (
 //go:embed sql/operator_discard.sql
 var operatorDiscardSQL string
 
-// ErrDiscardRequested means that no relay has discarded a pending event yet. The request stays, and the owner of the event's shard
-// carries it out unless it has sent the event. The error also matches ErrNotParked.
+// ErrDiscardRequested means that Discard has asked the relay to discard an unsent event, but the relay has not done so yet. The request
+// stays stored. The relay that owns the event's shard will carry it out, unless it sends the event first. The error also matches
+// ErrNotParked.
 var ErrDiscardRequested = fmt.Errorf("%w: the discard is requested, but no relay has carried it out yet", ErrNotParked)
 
 const (

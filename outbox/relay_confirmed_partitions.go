@@ -90,8 +90,9 @@ var ErrConfirmed = errors.New("confirmed already, or never sent to")
 // ConfirmPartitions lets relays send to a topic again after its number of partitions has changed: see Partitions. Call it after
 // the consumers have handled everything in the topic. Otherwise a key's next event may be handled before its previous one.
 //
-// Relays stop using the old number with their next read, even if they have not noticed the change yet. Until they hold the topic
-// they continue to send. So if the topic has traffic, pause it before you wait for the consumers.
+// Once you confirm, each relay stops using the old number at its next read of the outbox, even if it has not seen the change in Kafka.
+// Before that, a relay that has not seen the change keeps sending. So if the topic has traffic, pause it first, then wait for the
+// consumers, and then confirm.
 //
 // It returns ErrConfirmed if there is nothing to confirm. A dry run only checks whether the call would succeed.
 func (o *Operator) ConfirmPartitions(ctx context.Context, topic string, partitions int32, reason string, dryRun bool) error {

@@ -24,8 +24,9 @@ var (
 // that repairs it.
 var ErrSequenceBehind = errors.New("outbox: the position sequence is behind the table")
 
-// ErrCarrier means that the outbox's carrier cannot do what was asked. While Debezium is the carrier, the database refuses a relay, a
-// deliver_at in the future, a pause, and the discard of a pending event. See package carrier.
+// ErrCarrier means that an operation is impossible with the current carrier. The carrier is what sends the outbox's events: Millrace's
+// relays, or Debezium. While Debezium is the carrier, the database refuses a relay, a deliver_at in the future, a pause, and the
+// discard of a pending event. See package carrier.
 var ErrCarrier = errors.New("outbox: refused because of the carrier")
 
 var cannotStart = outage.Lines{

@@ -84,14 +84,17 @@ type SubscriberConfig struct {
 	// Policies sets the Policy for each topic. The default is Block.
 	Policies map[string]Policy
 
-	// SweepInterval is how often the relay searches below its frontier for events that reads have missed. A sweep covers the
-	// newest 100,000 positions first, as far as no sweep has. It then continues a pass over the older ones for half a second. After 60
-	// intervals, and after a claim, all positions are due again. A running pass ends before the next one begins.
-	// The default is 1 min.
+	// SweepInterval is how often the relay runs a sweep: a safety check for unsent events in the part of the outbox that it has already
+	// read. The default is 1 min.
+	//
+	// A sweep first checks those of the newest 100,000 positions that no sweep has checked yet. It then spends half a second on older
+	// positions, continuing where the last sweep stopped. After 60 intervals, or when the relay takes over a shard, all positions are
+	// checked again, as soon as the current pass through them has ended.
 	SweepInterval time.Duration
 
-	// StandBy lets Subscribe start while Debezium is the carrier, where it would return ErrCarrier. The relay then fires timers, and
-	// sends once relays are the carrier again. A relay that runs during the switch to Debezium always does that.
+	// StandBy lets the relay start while Debezium sends the outbox's events. Without it, Subscribe returns ErrCarrier then. A relay
+	// that stands by only fires timers, and begins to send when you switch back from Debezium. A relay that is already running when you
+	// switch to Debezium always stands by.
 	StandBy bool
 
 	// CloseTimeout limits how long Close waits for the broker's answers to events in flight. The shard's next owner sends the

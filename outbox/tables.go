@@ -50,8 +50,8 @@ type Tables struct {
 	CounterOnly bool
 }
 
-// NextVersion calls Tables.NextVersion for DefaultSchema, whatever the schema of your pipeline. A publisher of another schema logs
-// an error when it gets such a version.
+// NextVersion calls [Tables.NextVersion] for DefaultSchema. If your pipeline has another schema, call the method instead: a publisher
+// of another schema logs an error when it gets a version from this function.
 func NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error) {
 	return Tables{}.NextVersion(ctx, tx, aggregateType, aggregateID)
 }
@@ -59,9 +59,9 @@ func NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID str
 // NextVersion returns the next version of an aggregate, starting at 1. Use it if your own tables keep no version. The result is
 // one more than the aggregate's counter in the table aggregate_version, and above every version that is still in the outbox.
 //
-// Versions that you have chosen yourself do not move the counter, and retention deletes their events. The numbers then start again
-// too low, and a handlers.Projection ignores those events. So set the counters before you switch from your own versions to
-// NextVersion: see docs/guides/versions-and-order.md.
+// If you have chosen versions yourself so far, set the counters before you switch to NextVersion: see
+// docs/guides/versions-and-order.md. Your own versions do not advance the counter. For example, once your events 1 to 5 have been
+// deleted as old, NextVersion would return 1, and a handlers.Projection would ignore the new event.
 //
 // Call it before publishing. It locks the aggregate until the transaction ends, so versions have no gaps and positions follow the
 // order of versions. If a transaction needs several aggregates, take them in a fixed order to avoid deadlocks.

@@ -18,18 +18,21 @@ import (
 // WithEventIDs returns a publisher that gives each message an event_id and passes it to publisher, which writes to the outbox. Use
 // it if your messages share a UUID or have none, as Watermill allows. Without it, the UUID is the event_id and must be unique.
 //
-// A message gets a new UUIDv7 as its event_id if it has none, or if it has that of the event being handled, as in a splitter. Any
-// other event_id stays. In a handler, new ids are derived like those of event.New. Only a handler that runs in Millrace's
-// transaction has an event being handled: pass its context on to the message. In any other handler, delete event_id from
-// metadata that you copy. A copied aggregate version stays, and must still be unique for its topic and type.
+// A message without an event_id gets a new UUIDv7 as its event_id. In a handler, the id is derived from the handled event instead,
+// under the same rules as an id of event.New. A message that has an event_id keeps it, with one exception for copied metadata.
+//
+// A handler may copy the incoming metadata into new messages, for example to split an event. WithEventIDs replaces the copied event_id
+// if the handler runs in Millrace's transaction and gives its context to the new messages. In any other handler, delete event_id from
+// the copy yourself. A copied aggregate version stays, and must still be unique for its topic and type.
 //
 // The UUID travels in the metadata event.UUIDKey, and handlers get it as the message's UUID. It must be UTF-8 without U+0000. An
 // empty UUID arrives as the event_id.
 //
-// The price is that each Publish is a new event, also of the same message. So choose the event_id of a request that a client may
-// repeat, and give Watermill's Requeuer a pipeline's Publisher instead.
+// With WithEventIDs, publishing the same message twice makes two events, and consumers handle both. So if a client may repeat a
+// request, set the event_id yourself. For Watermill's Requeuer, use a pipeline's Publisher instead.
 //
-// The messages are not changed. Watermill's forwarder.NewPublisher may be on either side. Close closes publisher.
+// The messages are not changed. Watermill's forwarder.NewPublisher may wrap this publisher, or be wrapped by it. Close closes
+// publisher.
 func WithEventIDs(publisher message.Publisher) message.Publisher {
 	return &identifyingPublisher{publisher}
 }

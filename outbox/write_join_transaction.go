@@ -22,14 +22,15 @@ var ErrCannotJoin = nesting.ErrCannotJoin
 // Without a transaction, JoinTx works like IndependentTx: it uses the database's default isolation, and runs fn again after a
 // serialization failure.
 //
-// In a transaction, fn runs once, in a savepoint and at that transaction's level. Its writes commit when the transaction does. If fn
-// fails or panics, or ctx ends between statements, JoinTx undoes fn's writes and queued rows, and the transaction stays usable. If
-// it cannot undo them, the whole transaction fails. Pass a serialization failure on: the outermost call or the consumer repeats the
-// transaction.
+// If ctx carries a transaction, fn runs once, in a savepoint and at that transaction's isolation level. Its writes commit when the
+// transaction does. If fn fails or panics, or ctx ends between statements, JoinTx undoes fn's writes and the rows that fn gave to
+// event.QueueInsert, and the transaction stays usable. If it cannot undo them, the whole transaction fails. If JoinTx returns a
+// serialization failure, return it to your caller: the outermost call or the consumer repeats the transaction.
 //
-// Do not give an optional step a context with its own deadline. If a context ends during a statement, lib/pq and pgx give up the
-// connection, and the whole transaction fails. Run "set local statement_timeout = '100ms'" at the start of fn instead. The setting
-// is undone if fn fails, and otherwise lasts until the transaction ends, so set it back before fn returns.
+// To limit the time of an fn whose failure you want to ignore, do not use a context with a shorter deadline. If a context ends during a
+// statement, lib/pq and pgx give up the connection, and the whole transaction fails. Run "set local statement_timeout = '100ms'" at the
+// start of fn instead. The setting is undone if fn fails, and otherwise lasts until the transaction ends, so set it back before fn
+// returns.
 //
 // Each joined call that writes is a subtransaction. More than 64 in a transaction slow the whole server down, so do not join in a
 // long loop. For a consumer, keep Batch * (1 + the joined calls of one event) below 64.
@@ -45,8 +46,9 @@ func JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sq
 	return TxConfig{}.JoinTx(ctx, db, fn)
 }
 
-// IndependentTx runs fn in a transaction of its own, whatever ctx carries. In a handler, it commits even if the event fails, and
-// again in each attempt. It needs a second connection there, and must not wait for rows that the handler has locked.
+// IndependentTx runs fn in a transaction of its own, whatever ctx carries. In a handler, fn's writes therefore stay even if the handler
+// fails afterwards, and each retry writes them again. IndependentTx needs a second connection there, and fn must not wait for rows that
+// the handler has locked.
 //
 // The transaction has the database's default isolation. After a serialization failure, IndependentTx rolls back and runs fn again,
 // so fn should have no effect outside the transaction.

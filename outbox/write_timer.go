@@ -24,9 +24,10 @@ const timerPoll = 30 * time.Second
 // the outbox. Until then, Move and Cancel find the timer by topic, event type and key. A waiting timer with the same three is
 // replaced. The key has 1 to 255 bytes of UTF-8. handlers.Event has typed forms of these calls.
 //
-// If msg names an aggregate, the event takes that aggregate's next version when the timer fires, as NextVersion would return it.
-// So give msg no version, and count the aggregate's other versions with NextVersion too. The timers of an aggregate fire in the
-// order of their times, except that none waits for a refused one. A timer waits while a transaction holds its aggregate.
+// If msg names an aggregate, the event takes that aggregate's next version when the timer fires, as NextVersion would return it. So
+// give msg no version, and count the aggregate's other versions with NextVersion too. The timers of an aggregate fire in the order of
+// their times, but a timer whose event the outbox refuses does not delay the later ones. A timer waits while another transaction has
+// locked its aggregate.
 //
 // Schedule refuses a bad key, time or message with event.ErrInvalid, and the transaction stays usable. If the outbox refuses the
 // event later, for example for a used event_id, the relay logs that and tries again, at least every five minutes.

@@ -16,7 +16,7 @@ import (
 // ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or the context ended during
 // COMMIT. To find out, call Lookup with an event of that transaction, and with a context that has not ended.
 //
-// A pipeline's Publisher also returns it for events with random ids that may still commit.
+// A pipeline's Publisher also returns this error when it has given events random ids, and their write may still commit.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the database has not confirmed the commit, but the transaction may have committed")
 
 // ErrTxEnded means that the function given to JoinTx committed or rolled back the transaction itself. JoinTx cannot tell which.

@@ -22,12 +22,15 @@ const defaultParallelism = 16
 
 // Config configures a Pipeline. Either Brokers or Broker is required.
 type Config struct {
-	// Broker is Postgres for a service without Kafka. Default: Kafka. The database stores the broker at the first start, and only
-	// "millrace broker switch kafka" changes it.
+	// Broker chooses what carries events to the consumers. Default: Kafka. Set it to Postgres for a service without Kafka. The database
+	// stores your choice at the first start, and only the command "millrace broker switch kafka" changes it.
 	//
-	// With Postgres, Subscriber's limits apply to each topic, SessionTimeout is the lease and CommitInterval the SaveInterval: see
-	// pgbroker.SubscriberConfig. Publisher.MaxMessageBytes still limits an event. Marshalers, StartOffsets, an OffsetStore, peers and
-	// the forwarder's Middlewares are refused. Kafka's other settings are unused until the switch.
+	// With Postgres, the settings for Kafka work as follows:
+	//   - The limits in Subscriber apply to each topic. Its SessionTimeout sets the lease of pgbroker.SubscriberConfig, and its
+	//     CommitInterval sets SaveInterval.
+	//   - Publisher.MaxMessageBytes still limits the size of an event.
+	//   - Marshalers, StartOffsets, an OffsetStore, peers and the forwarder's Middlewares are refused.
+	//   - All other settings are unused until you switch to Kafka.
 	Broker Broker
 
 	// Brokers lists Kafka brokers as host:port. It is short for Connection.Brokers. Create each topic and its .dlq topic, or set
@@ -51,14 +54,16 @@ type Config struct {
 	// to the inbox.
 	Subscriber kafka.SubscriberConfig
 
-	// Upkeep reconciles and deletes old rows in this process. Default: on with Open, off with New.
+	// Upkeep configures two background jobs of this process: checking that no event is missing, and deleting old rows. Default: on with
+	// Open, off with New.
 	Upkeep UpkeepConfig
 
 	// Retry configures the first retries of a failed event. They run within the same delivery, and later events of its key wait.
 	Retry middleware.Retry
 
-	// Park configures further attempts after Retry gives up. The event waits in the inbox while other events continue.
-	// By default, Middleware and handlers.Call park it for a day. Under other handlers, it becomes a dead letter at once.
+	// Park configures further attempts after Retry gives up. The event waits in the inbox while other events continue. By default,
+	// [Pipeline.Middleware] and handlers.Call keep trying for a day. For all other handlers, the default is no further attempt: the
+	// event becomes a dead letter at once.
 	Park middleware.Park
 
 	// MaxCrashes is how many processes may die while they handle one event, before it becomes a dead letter. See
@@ -82,8 +87,9 @@ type Config struct {
 	// Batch is how many events of a consumer may share one transaction, up to inbox.MaxBatchSize. In a batch, your handler may
 	// run again because another event failed: see middleware.Dedup. Default: 0, each event has its own transaction.
 	//
-	// With a Batch above 1, Subscriber.Parallelism defaults to 4 times Batch, at least 16. On a pool with a limit, that default
-	// grows with the connections to 16 times Batch, at most 480, unless the consumer has a Call or a RateLimit.
+	// A batch can only fill if many events are delivered at the same time. So with a Batch above 1, Subscriber.Parallelism defaults to
+	// 4 times Batch, and at least 16. If the pool has a connection limit, a higher limit raises this default, up to 16 times Batch or
+	// 480, whichever is less. The pool's limit does not raise it for a consumer with a Call or a RateLimit.
 	Batch int
 
 	// DeriveEventIDs gives the events that a handler writes the same ids each time, also after a restore of the database.
@@ -91,28 +97,31 @@ type Config struct {
 	DeriveEventIDs bool
 	InheritTenant  bool
 
-	// Middleware wraps the handler of every consumer in each attempt, inside the transaction and outside the consumer's own.
+	// Middleware wraps the handler of every consumer. It runs in each attempt, inside the event's transaction, and before the
+	// middleware that you give to a single consumer.
 	Middleware []message.HandlerMiddleware
 
 	// DeadLetterTopic receives a record of each dead letter. Default: the event's topic with the suffix ".dlq".
 	DeadLetterTopic string
 
-	// NoDeadLetterRecords turns those records off. The inbox still keeps each dead letter for a replay. Set it if nobody reads
-	// them, and you want no dead-letter topics.
+	// NoDeadLetterRecords stops the publishing of dead letters to DeadLetterTopic. Set it if nobody reads dead-letter topics, and you
+	// do not want to create them. The inbox still keeps each dead letter for a replay.
 	NoDeadLetterRecords bool
 
-	// ReplayInterval is the longest wait before a due parked event or a replayed dead letter reaches its handler. After each nack
-	// the event waits longer, up to a minute. Default 1 s.
+	// ReplayInterval is the longest time between a parked event becoming due and its delivery to the handler. It also applies to a dead
+	// letter that an operator replays. After each nack the event waits longer, up to a minute. Default 1 s.
 	ReplayInterval time.Duration
 
 	// Tracer records writes through Outbox, sends, deliveries and attempts. It is the default of Forwarder.Tracer. The module
 	// github.com/millrace-go/millrace/otel has one. Default: nil, nothing is recorded.
 	Tracer event.Tracer
 
-	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its
-	// effect was committed earlier. These two hooks and the next three run on the message's goroutine. metrics.ConsumerCollector
-	// has a method for each of them. In each call, the message's context ends after HandlerTimeout. A hook that ignores that counts
-	// as a hanging handler.
+	// OnApplied is called after an event's effect is committed. OnDuplicate is called when an event is acknowledged because its effect
+	// was committed earlier.
+	//
+	// OnApplied, OnDuplicate, OnMismatched, OnRetried and OnDisposed run on the message's goroutine. metrics.ConsumerCollector has a
+	// method for each of them. In each call, the message's context ends after HandlerTimeout. A hook that keeps running after this
+	// limit counts as a hanging handler.
 	OnApplied   func(consumer string, msg *message.Message)
 	OnDuplicate func(consumer string, msg *message.Message)
 

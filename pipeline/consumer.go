@@ -23,11 +23,13 @@ const eventsInLine = 30
 
 var _ handlers.Registrar = (*Pipeline)(nil)
 
-// Consume adds a consumer with its routes and its own settings, as handlers.Registrar describes. Call it before Run.
+// Consume adds a consumer that runs on the pipeline's own router. Each route gives one type of event to one of your functions. Call
+// Consume before Run. handlers.Registrar describes the rules.
 //
 //	err := p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book), withdrawn.On(debit))
 //
-// The consumer stops at offsets that a consumer of another database committed: see kafka.SubscriberConfig.RefuseForeignOffsets.
+// If a service with another database has committed offsets for the same Kafka group, the consumer stops there, because it would
+// otherwise skip events. See kafka.SubscriberConfig.RefuseForeignOffsets.
 func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	subscriber, config := p.subscriberFor(config)
 	batch := cmp.Or(config.Batch, p.config.Batch)

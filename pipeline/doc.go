@@ -1,4 +1,4 @@
-// Package pipeline runs the relay, and makes your handlers take effect once.
+// Package pipeline sends your committed events to the broker, and makes your handlers take effect once for each event.
 //
 // A service with its own Watermill router adds [Pipeline.Middleware] to it, takes each handler's subscriber from [Pipeline.Subscriber],
 // and passes the router's Run to [Pipeline.Serve]. [Open] opens a pool, and [New] takes yours:
@@ -18,6 +18,19 @@
 //	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //
 // [Pipeline.Endpoints] serves metrics and probes.
-// A [Pipeline] puts the middleware in the right order and stops its parts in the right order. It is optional: every part also
-// works alone on your own router. A Pipeline uses Kafka, or [Postgres] alone; package router does the same on any broker.
+//
+// A [Pipeline] puts the middleware in the right order and stops its parts in the right order. It is optional: every part also works
+// alone on your own router. A Pipeline uses Kafka, or [Postgres] alone; package router does the same on any broker.
+//
+// # Terms
+//
+// These words recur in all packages:
+//   - The outbox is the table into which you write events, in your own transaction. The relay sends them from there to the broker.
+//   - A consumer is a name under which events are handled, like a Kafka consumer group.
+//   - The inbox is the table with one row for each consumer and event. An event that already has a row is a duplicate, or copy.
+//   - An event's effect is what its handler writes in the transaction that inserts the inbox row.
+//   - An event's key is its partition key. Events with the same topic and key stay in order.
+//   - An attempt is one run of a handler. A round is all attempts of one delivery.
+//   - A parked event has failed, and waits in the inbox for another round. Later events of its key are blocked, and wait behind it.
+//   - A dead letter is an event that a consumer has given up. An operator can replay it, which delivers it again.
 package pipeline

@@ -23,7 +23,8 @@ import (
 //
 // The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
 //
-// Readiness does not ask Health, because one stuck partition would then block the rollout that repairs it.
+// /readyz does not call [Pipeline.Health]. If it did, one stuck partition would make the service unready, and block the rollout of the
+// fix.
 func (p *Pipeline) Endpoints(registry *prometheus.Registry) (http.Handler, error) {
 	if registry == nil {
 		registry = prometheus.NewRegistry()

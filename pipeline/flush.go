@@ -13,12 +13,15 @@ import (
 // flushPause is the shortest time between two counts of Flush.
 const flushPause = 20 * time.Millisecond
 
-// Flush waits until the broker has the events that were committed before the call, by any writer of this outbox. Call it before you read
-// a group's lag, because the lag does not count events in the outbox. It needs a running relay in some process, and a relay's rights.
+// Flush waits until the broker has the events that were committed before the call, by any writer of this outbox. Call it before you
+// read a consumer group's lag, because the lag does not count events in the outbox. A relay must be running in some process, and your
+// database role needs the rights of a relay.
 //
 // Flush does not wait for handlers, for later events, or for events that are delayed or parked in the outbox. So it also returns nil if
-// the broker has refused an event. It does wait for a paused or held topic, so give ctx a deadline. If ctx ends first, the error wraps
-// that of ctx, and the events stay in the outbox.
+// the broker has refused an event.
+//
+// Give ctx a deadline, because Flush keeps waiting while a topic is paused or takes no events. If ctx ends first, the error wraps the
+// error of ctx, and the events stay in the outbox.
 func (p *Pipeline) Flush(ctx context.Context) error {
 	operator, err := outbox.NewOperator(p.db, outbox.OperatorConfig{Schema: p.config.Schema})
 	if err != nil {

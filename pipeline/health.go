@@ -31,23 +31,22 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 // Health returns nil while events flow, and otherwise an error that names each problem:
 //   - The pipeline is not running, or a handler of Subscriber is not.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
-//   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
-//     rights are only logged.
-//   - Unsent events count as sent, because the outbox hands out positions again.
-//   - The consumers read a topic from Kafka whose events PostgreSQL carries.
-//   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
+//   - The events of this process have stopped because a migration or a database right is missing. Other missing rights are only logged.
+//   - The outbox's sequence returns numbers that were used before, so unsent events count as sent.
+//   - The consumers read a topic from Kafka, but its events are sent with PostgreSQL as the broker.
+//   - The relay has no lease, its statements or sends fail, or a topic takes no events, such as a missing dead-letter topic.
 //   - A send of the relay has had no answer for 15 s.
-//   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer
-//     is healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker.
-//     That time does count for a partition whose event keeps failing in its place.
+//   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer is
+//     healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker. These
+//     times do count if the partition's event keeps failing without being parked.
 //   - Middleware holds a message that has lost its router's context.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
-// Health finds a standing partition by comparing with earlier calls, so call it at least every 10 s. It returns within 3 s and is
-// safe for concurrent use. In a liveness probe, fail only on ErrHandlerHangs, because a restart solves no other problem.
+// Health notices that a partition makes no progress by comparing with earlier calls, so call it at least every 10 s. It returns within
+// 3 s and is safe for concurrent use. In a liveness probe, fail only on ErrHandlerHangs, because a restart solves no other problem.
 func (p *Pipeline) Health(ctx context.Context) error {
 	if !p.Router().IsRunning() {
 		return prefixed(p.router.Health(ctx))

@@ -9,8 +9,8 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// Ignored returns an error that names each setting without effect, and the field to use instead. Validate accepts such settings,
-// and New logs them.
+// Ignored finds settings that you have set but that have no effect. Its error names each of them, and the field to use instead.
+// Validate accepts these settings, and New logs them.
 func (c Config) Ignored() error { return errors.Join(c.ignoredOfKafka(), c.shared().Ignored()) }
 
 // ignoredOfKafka omits what the router logs itself.

@@ -29,8 +29,11 @@ import (
 // ErrClosed is returned by Run, Consume, Subscriber, Listen, Handle and HandleWithEvents after Close.
 var ErrClosed = sentinel.New(sentinel.Closed, "pipeline is closed")
 
-// Pipeline is a relay and any number of consumers on one router. While Debezium is the carrier, the relay sends nothing. The pipeline
-// then fires the timers and reads the receipts: see package carrier.
+// Pipeline sends committed events to the broker, and deduplicates the events that you consume. Create one with [Open]. It runs the
+// relay and any number of consumers on one Watermill router.
+//
+// If you let Debezium send the outbox's events, the relay sends nothing. The pipeline still fires the timers, and reads the topics to
+// record which events have arrived: see package carrier.
 type Pipeline struct {
 	db        *sql.DB
 	pool      *pgxpool.Pool      // nil unless Open made it
@@ -118,8 +121,11 @@ func (p *Pipeline) routerConfig() (config router.Config, err error) {
 	return config, err
 }
 
-// Outbox returns the long-lived publisher that writes events in the transaction of their message's context. In a handler of
-// a pipeline on another database, it therefore writes to that database, and logs an error once.
+// Outbox returns a publisher that writes each event in the transaction that the message's context carries. Publishing without a
+// transaction is an error. You can keep the publisher for the life of the process.
+//
+// The transaction decides which database gets the event. So if you publish from the handler of a second pipeline on another database,
+// the event goes to the second database, and the publisher logs an error once.
 func (p *Pipeline) Outbox() *outbox.ContextPublisher { return p.router.Outbox() }
 
 // Router returns the router. Middleware and plugins that you add to it apply to every handler, including the relay's.
@@ -144,9 +150,9 @@ func (p *Pipeline) ConsumerStats() map[string]func(ctx context.Context) ([]kafka
 //
 // In a service, call [Pipeline.Serve] instead, which keeps the pipeline running until your servers and routers have ended.
 //
-// If the tables are too old or the role lacks a right, Run logs the step and continues. If events stop for that reason, Health
-// and /readyz fail until you have taken that step. Only a relay without any tables ends Run, with outbox.ErrNotMigrated.
-// A server that allows no more connections never ends Run: relay and consumers log that, and wait.
+// If a migration or a database right is missing, Run logs how to fix the problem, and continues. If the problem stops events, Health
+// and /readyz fail until you have fixed it. Run ends only if the relay finds no tables at all, and then returns outbox.ErrNotMigrated.
+// If the server allows no more connections, the relay and the consumers log the refusal and wait.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.lifecycle.Watch(p.Running(), p.setup.Passed(), slices.Sorted(maps.Keys(p.subscribers())))()
 	defer context.AfterFunc(ctx, func() { p.stopping.Store(true) })()
@@ -176,9 +182,9 @@ func (p *Pipeline) Running() chan struct{} { return p.router.Running() }
 // and closes the publisher. No event counts as failed because of Close. You can call it repeatedly; each call waits until all is
 // closed. After Open, it also closes the pool.
 //
-// While Run lasts, Close first waits up to CloseTimeout until the events of [Pipeline.Publisher] are sent, and logs those that remain. So
-// call Close before you cancel Run's context. Close does not wait for delayed or parked events, with ConsumeOnly, or while Debezium is
-// the carrier.
+// If Run is still running, Close first waits up to CloseTimeout until the events of [Pipeline.Publisher] are sent, and logs those that
+// remain. So call Close before you cancel Run's context. Close does not wait for delayed or parked events. It skips this wait entirely
+// with ConsumeOnly, or while Debezium sends the events.
 func (p *Pipeline) Close() error {
 	p.stopping.Store(true)
 	err := errors.Join(prefixed(p.router.Close()), p.upkeep.Close(), p.receipts.Close(), p.closeMetrics())

@@ -6,11 +6,12 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // It is safe for concurrent use, does not change your messages, and its Close does nothing. Watermill's forwarder.NewPublisher,
 // PoisonQueue, Requeuer and FanIn work with it. Use Outbox where a missing transaction or a repeated id must be an error.
 //
-// If the message's context has a transaction, Publish writes in that, and fails once that transaction has ended. Attach your own
-// transaction with event.InTx, and roll it back if Publish fails.
+// If the message's context has a transaction, Publish writes the event in this transaction. It fails if the transaction has already
+// ended. Attach your own transaction with event.InTx, and roll it back if Publish fails.
 //
-// Otherwise Publish commits all its messages by itself within 10 s, even if their context was cancelled. It takes a connection of the
-// pipeline's pool, and tries another if that is lost. After outbox.ErrOutcomeUnknown, the events may have committed, or may still commit.
+// Without a transaction in the context, Publish commits all its messages by itself within 10 s, even if their context was cancelled. It
+// uses a connection of the pipeline's pool, and tries another connection if the first breaks. If Publish returns
+// outbox.ErrOutcomeUnknown, the events may have committed, or may still commit.
 //
 // Publish logs each error that it returns. Like watermill-kafka, it refuses an invalid topic, a record that is too large, and the
 // metadata key _watermill_message_uuid.

@@ -15,27 +15,35 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// Middleware is the one middleware that a Watermill router of your own needs for the handlers of Subscriber and SubscriberWith:
+// Middleware makes the handlers on your own Watermill router take effect once for each event. It works for the handlers whose
+// subscriber comes from Subscriber or SubscriberWith, and they need no other middleware:
 //
 //	router.AddMiddleware(p.Middleware, logFailures)
 //	billing, err := p.Subscriber("orders.billing")
 //	router.AddConsumerHandler("bill", "orders", billing, bill)
 //
-// It handles their messages as Consume does: it drops duplicates, retries, parks and dead-letters, with the settings, logger, tracer and
-// hooks of the pipeline and of that consumer. Your handler gets its transaction from event.TxFromContext. Middleware that you add
-// afterwards runs inside that transaction, in each attempt. Isolation, joining, derived ids and the tenant default as under Consume.
-// Returned messages keep their UUIDs, and go through the outbox instead of the handler's publisher and the router's publisher decorators.
+// Middleware drops duplicates, and runs your handler in a transaction, which the handler gets from event.TxFromContext. If the handler
+// fails, Middleware retries the event, parks it, and finally makes it a dead letter. Any middleware that you add after this one runs
+// inside the transaction, in each attempt.
+//
+// Settings, logger, tracer and hooks come from the pipeline and the consumer. Config's Isolation, JoinTransactions, DeriveEventIDs and
+// InheritTenant have the same defaults as for [Pipeline.Consume].
+//
+// Messages that your handler returns are written to the outbox, and keep their UUIDs. They do not reach the handler's publisher or the
+// router's publisher decorators.
 //
 // # Failures
 //
-// An event whose retries fail is parked, and gets further rounds for a day. It then becomes a dead letter, and a replay gives it
-// another day. Park.MaxRounds replaces the day, and an empty ConsumerConfig.Park turns parking off.
+// If all retries fail, the event is parked: it waits in the inbox, and is tried again from time to time for a day. It then becomes a
+// dead letter. If an operator replays it, it is tried for another day. To limit the number of these rounds instead of their time, set
+// Park.MaxRounds. To turn parking off, set ConsumerConfig.Park to an empty middleware.Park.
 //
-// Only the event's key waits between rounds. If your handler runs alone, as [Pipeline.Subscriber] describes, all keys wait during each
-// attempt.
+// While an event is parked, only later events with the same key wait for it. But if your handler gets one event at a time, as
+// [Pipeline.Subscriber] describes, all other events wait while the parked event is being tried.
 //
-// Middleware in front sees no error of these handlers, also not in an outage or a shutdown. The message is then nacked instead. It may
-// replace the payload, for example to decompress it: the inbox keeps the subscriber's payload, and your handler gets the replaced one.
+// Any middleware that you add before this one never sees an error of these handlers, not even in an outage or a shutdown. If the event
+// must be delivered again, the message is nacked instead. Your earlier middleware may replace the payload, for example to decompress
+// it. Your handler then gets the replaced payload, and the inbox keeps the original.
 //
 // # Other handlers
 //
@@ -44,41 +52,46 @@ import (
 //
 // # Mistakes
 //
-// The event waits, and the log says why, in these cases:
-//   - Its handler has a second Dedup or DeadLetter.
-//   - Middleware in front has passed on msg.Copy(), or has replaced the context by one that is not derived from it. Middleware then cannot
-//     tell whose message it is. So it holds each such message that has an event_id, and returns an error when the pipeline closes.
-//     Health names these messages. Middleware holds no message of a handler with NoTransaction, or of a handler that it has seen
-//     with another subscriber.
+// After these mistakes, the event is not handled. It waits, and the log says why:
+//   - The handler also has a middleware.Dedup or middleware.DeadLetter. This middleware already contains both.
+//   - An earlier middleware has dropped the message's context, by passing on msg.Copy() or by setting an unrelated context.
+//
+// Without the context, Middleware cannot tell which consumer a message belongs to. If the message has an event_id, Middleware blocks
+// until the pipeline closes, and then returns an error. Health names the waiting messages. Middleware does not block for a handler with
+// NoTransaction, or for a handler that it has already seen with another subscriber.
 //
 // These mistakes are only logged as errors, once for each consumer:
-//   - Middleware after this one, or the handler, has replaced the message's context, so later writes commit by themselves. Middleware
-//     cannot see that on a copy of the message, or if the context is put back afterwards.
-//   - A failed attempt has published events, and a later attempt of that round succeeds without publishing. If a write outside the
-//     transaction is the reason, those events are lost.
+//   - The handler or a later middleware has replaced the message's context, which carried the transaction. Later writes then commit by
+//     themselves. This mistake goes unnoticed if it happens on a copy of the message, or if the context is put back afterwards.
+//   - A failed attempt has published events, and a later attempt of that round succeeds without publishing. The first attempt's events
+//     were rolled back. So they are lost if the handler skipped them because of something that it had written outside the transaction,
+//     such as an "already done" flag.
 func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	return p.router.Middleware(h)
 }
 
-// Subscriber returns a consumer as a subscriber for a Watermill router of your own. Add [Pipeline.Middleware] to that router.
+// Subscriber returns a subscriber for your own Watermill router, which reads events for the consumer with this name. Add
+// [Pipeline.Middleware] to the same router.
 //
-// The subscriber delivers the broker's events, and those that wait in the inbox. It declares the consumer, stores its offsets, and
-// waits during a pause. A message without an event_id is known by its UUID. Run both the pipeline and your router, in any order.
-// Health and /readyz fail until a handler has subscribed, and after one has stopped. To retire one handler of several, also close its
-// subscriber.
+// The subscriber delivers new events from the broker, and parked or replayed events from the inbox. It registers the consumer in the
+// database, stores its offsets, and waits while an operator has paused the consumer. If a message has no event_id, its UUID identifies
+// it.
 //
-// The name is the consumer and its group, whatever the handler is called, so never change it. A name can have one handler for each
-// topic: Subscribe refuses a second.
+// Run both the pipeline and your router, in any order. Health and /readyz fail until a handler has subscribed, and after a handler has
+// stopped. So if you stop one of several handlers on purpose, also close its subscriber.
+//
+// Never change the name: it identifies the consumer's inbox rows, and is its consumer group. The handler's name on your router does not
+// matter. A consumer can have one handler for each topic, and Subscribe refuses a second.
 //
 // Each partition is delivered in order until an event is parked, and up to 16 partitions at the same time. With Postgres, a topic is one
 // partition. To deliver different keys at the same time instead, use SubscriberWith, or set Config.Subscriber.Parallelism for all
 // consumers. Config.Batch does not apply.
 //
-// An ack is logged and counted if the inbox has not stored its event, as after a filter in front of Middleware. If that event came from
-// the inbox, it becomes a dead letter.
+// A message can be acknowledged without getting an inbox row, for example by a filter that runs before Middleware. The subscriber logs
+// and counts each of these acks. If the message was a parked or replayed event, the event becomes a dead letter.
 //
-// With Postgres, or on a Kafka topic with one partition, your handler runs alone unless you set Parallelism or Batch: see
-// docs/guides/versions-and-order.md#one-event-at-a-time.
+// With Postgres, or on a Kafka topic with one partition, your handler gets one event at a time, unless you set Parallelism or Batch:
+// see docs/guides/versions-and-order.md#one-event-at-a-time.
 //
 // # A chain of your own
 //
@@ -87,14 +100,17 @@ func (p *Pipeline) Middleware(h message.HandlerFunc) message.HandlerFunc {
 //	router.AddMiddleware(middleware.DeadLetter{DB: db}.Middleware, middleware.Retry{}.Middleware,
 //		middleware.Recoverer, middleware.Dedup{DB: db}.Middleware)
 //
-// If Dedup or DeadLetter has another Consumer or Schema, the events wait, and the log says why. Config's Subscriber, ReplayInterval,
-// CloseTimeout and hooks apply. These fields and Open's defaults for them do not reach such a chain, so set them on its middleware:
+// Dedup and DeadLetter must use the subscriber's Consumer and Schema. Otherwise the events wait, and the log says why.
+//
+// Of the pipeline's Config, your own chain obeys Subscriber, ReplayInterval, CloseTimeout and the hooks. It does not get the following
+// fields, or Open's defaults for them, so set them on your middleware:
 //   - Dedup: Schema, HandlerTimeout, Isolation, Batch, NoPrepare, JoinTransactions, DeriveEventIDs and InheritTenant.
 //   - DeadLetter: Schema, Park and MaxCrashes. Its Publisher and Topic replace NoDeadLetterRecords and DeadLetterTopic.
 //   - Further middleware: Retry, Tracer and Middleware.
 //
-// Config's Retry and HandlerTimeout then only say how long other replicas leave a parked event to this one, by default about 150 s. Raise
-// them if your chain can take longer for one message.
+// With your own chain, Config.Retry and Config.HandlerTimeout have only one effect. They decide how long this process may work on a
+// parked event before another replica can take the event: about 150 s by default. Raise them if your chain can take longer for one
+// message.
 func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err error) {
 	return p.SubscriberWith(name, handlers.ConsumerConfig{})
 }
@@ -106,8 +122,8 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 // A Parallelism or Batch above 1 lets this consumer handle different keys at the same time. Events of one key stay in order.
 // RateLimit, NoCircuitBreaker and IdempotencyKeyLifetime need Consume, and are refused.
 //
-// The topics of one name share a subscriber of the broker. So a second call with that name is refused if it changes Parallelism, the
-// start, or the number of events that Batch needs at the same time.
+// You can call SubscriberWith several times with one name, but all these calls share one subscriber of the broker. So a later call is
+// refused if it has another Parallelism, StartNewest or StartAt, or a Batch that needs another number of events at the same time.
 //
 // # NoTransaction
 //
@@ -115,29 +131,37 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 //
 //	billing, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
 //
-// The subscriber asks the inbox, gives the message to your router, and stores the inbox row after the ack. It holds no connection
-// meanwhile. Each event is handled at least once, and later copies are dropped. A handler runs again after its ack only in these cases:
-//   - Its process was killed before the row was stored. In a backlog, rows share a statement, so up to 100 events of a partition repeat,
-//     or 99 more than Parallelism. They repeat in their order, so an older event runs again after a newer one.
-//   - Another process took the event before the row was stored: after a freeze or an outage of the database, when a handler outlasted
-//     a rebalance or a shutdown, or through a refill. Otherwise an outage repeats only the write.
-//   - A copy reached another process at the same time, or arrived after retention had deleted the row.
+// The subscriber checks that the inbox has no row for the event, gives the message to your router, and stores the row after the ack. It
+// holds no database connection while your handler runs. Each event is handled at least once, and later duplicates are dropped.
 //
-// Only a certain copy is dropped: it has the topic, the event_id and the payload of an inbox row. A record without an event_id is a copy
-// only of itself, at the same offset. The same holds for a message that PoisonQueue has taken. Any other record is handled. If another
-// event has its id, its row gets an id that begins with "derived:".
+// An acknowledged event is handled again only in these cases:
+//   - The process was killed before the row was stored. In a backlog, many rows are stored together, so up to 100 events of a partition
+//     repeat, or Parallelism + 99. They repeat in order, so your handler can see 1, 2, 3, and then 1, 2, 3 again.
+//   - Another process took the event before the row was stored. This can happen after a freeze or a database outage, when a handler
+//     outlasts a rebalance or a shutdown, or when an operator refills the inbox. If no other process takes the event during an outage,
+//     only the write of the row is repeated.
+//   - A duplicate reached another process at the same time, or arrived after the old row had been deleted.
 //
-// A nacked event is delivered again in its place, without end, as your router has left it. Its partition waits, Health names the stall,
-// and after 30 s the log names the event. "millrace dlq set-aside" makes it a dead letter. If its replay is nacked, it is
-// dead again. To retry for a day instead, as Middleware does, set the consumer's own Park to &middleware.Park{MinDelay: time.Second}.
-// With an empty Park, a nacked event is a dead letter after about a second.
-// Middleware is not needed. It passes these messages on and only notes their errors, so that the log has their text and event.Permanent
-// makes a dead letter.
+// A record is dropped only if it is certainly a duplicate: its topic, event_id and payload all match an inbox row. A record without an
+// event_id, or a message that PoisonQueue has taken, is dropped only if the same offset is delivered again. Every other record is
+// handled, even if a different event has used its event_id. In this case, its inbox row gets an id that begins with "derived:".
 //
-// All partitions run at the same time, each in order. A Parallelism sets a limit instead, and above 1 it keeps only the order of each key.
+// If your router nacks an event, the event is delivered again and again, with any changes that the router has made to the message.
+// Later events of its partition wait. Health reports the partition, and after 30 s the log names the event. The command "millrace dlq
+// set-aside" makes the event a dead letter. If you replay it and the router nacks again, it is a dead letter again.
+//
+// To park a nacked event and retry it for a day instead, set ConsumerConfig.Park to &middleware.Park{MinDelay: time.Second}. With an
+// empty Park, a nacked event becomes a dead letter after about a second.
+//
+// [Pipeline.Middleware] is optional with NoTransaction. If you add it, it only tells the subscriber your handler's errors. The log then
+// shows their text, and an error marked with event.Permanent makes a dead letter.
+//
+// By default, all partitions are handled at the same time, each in order. If you set Parallelism, it limits how many events are handled
+// at once. With a Parallelism above 1, only events with the same key stay in order.
 //
 // The handler has no time limit, unless the consumer or the pipeline sets HandlerTimeout. The pipeline's Batch, Isolation, Middleware,
-// Retry and Park do not apply to it. In a backlog, a replay, a refill or an erasure can take 20 ms to reach the next event.
+// Retry and Park do not apply to it. While the subscriber works through a backlog, it can take 20 ms to notice an operator's replay,
+// refill or erasure.
 func (p *Pipeline) SubscriberWith(name string, config handlers.ConsumerConfig) (subscriber message.Subscriber, err error) {
 	source, config := p.subscriberFor(config)
 	if p.config.Broker == Postgres && config.Batch <= 1 {

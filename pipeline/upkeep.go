@@ -24,17 +24,19 @@ const (
 	UpkeepOff = router.UpkeepOff
 )
 
-// UpkeepConfig makes a Pipeline run reconciliation and retention in its own process, so that the tables do not grow without end.
-// Any number of processes may do so: leases let one reconcile and one delete at a time. Each of the two uses a connection of the pool.
+// UpkeepConfig configures two background jobs that keep the tables from growing without end. Reconciliation compares outbox, broker and
+// inbox to find missing events. Retention then deletes old rows. Each job uses one connection of the pool. You can turn upkeep on in
+// any number of processes, because only one process at a time runs each job.
 //
-// The role needs the rights of reconcile and retention. Upkeep deletes nothing, and logs why, if it lacks them or another cleaner
-// may keep more. See retention.Config.Yield.
+// The database role needs the rights of reconcile and retention. If it lacks them, upkeep deletes nothing, and logs why. It also
+// deletes nothing if another process that runs retention may be set to keep more rows: see retention.Config.Yield.
 type UpkeepConfig struct {
 	// Mode turns upkeep on or off. The zero value leaves the choice to the constructor: with New, upkeep is off.
 	Mode router.UpkeepMode
 
-	// Retention has the ages, 14 days by default. The pipeline sets its Schema and Yield. Its Committed, UnreadSince and Retained
-	// ask Kafka by default, so inbox rows stay for as long as their records can come again. On Postgres, the cursors decide that.
+	// Retention says how long rows are kept, 14 days by default. The pipeline sets its fields Schema and Yield. By default, its
+	// functions Committed, UnreadSince and Retained ask Kafka, so that an inbox row stays as long as Kafka could deliver its record
+	// again. With Postgres as the broker, the consumers' stored read positions decide instead.
 	Retention retention.Config
 
 	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.
