@@ -1,5 +1,12 @@
 package forwarder
 
+// This file sends the relay's batches to the broker, and keeps the batches of each topic in order. A Producer, such as kafka.Publisher,
+// gets a whole batch in one call. Any other Watermill publisher gets one event in each call.
+//
+// When an event fails, later batches of its topic may already be waiting here, and must not overtake it. So each batch has a generation
+// number. After a failure, no further batch of the same generation is sent. The relay then emits the unsent events again, in order,
+// with a higher generation.
+
 import (
 	"context"
 	"errors"
@@ -33,12 +40,12 @@ type batchPublisher struct {
 	move     *moveCheck
 	pack     bool
 
-	parallelism int // keys at a time; 0 if out is a Producer
+	parallelism int // how many keys are sent at the same time; 0 if out is a Producer
 
 	mu      sync.Mutex
 	refused map[string]uint64 // by topic, the highest generation in which an event failed
 	failed  map[string]bool   // the topics whose last batch failed
-	logged  time.Time         // by logFallback
+	logged  time.Time         // when logFallback last wrote to the log
 }
 
 func newBatchPublisher(source *outbox.Subscriber, out message.Publisher, middlewares []message.HandlerMiddleware) *batchPublisher {
@@ -71,6 +78,7 @@ func (p *batchPublisher) Publish(_ string, msgs ...*message.Message) error {
 // Close does nothing, because the caller of NewForwarder owns the real publisher.
 func (p *batchPublisher) Close() error { return nil }
 
+// forward sends one batch, and then lets the topic's next batch continue, even after a panic.
 func (p *batchPublisher) forward(b *outbox.Batch) {
 	done := false
 	defer func() {
@@ -83,6 +91,8 @@ func (p *batchPublisher) forward(b *outbox.Batch) {
 	done = true
 }
 
+// forwardInOrder sends a batch after the earlier batches of its topic. With a Producer, the next batch may start as soon as this one is
+// queued, while this call waits for the broker's answers.
 func (p *batchPublisher) forwardInOrder(b *outbox.Batch) {
 	if p.producer == nil {
 		if p.awaitEarlier(b) {
@@ -147,7 +157,11 @@ func (p *batchPublisher) awaitEarlier(b *outbox.Batch) bool {
 	return err == nil
 }
 
-// forwardEach gives the publisher one event in each call.
+// forwardEach sends a batch with one call of the publisher for each event. Without parallelism, it sends the events one after another.
+// With parallelism, it has three steps:
+//   - If the topic's last batch failed, send the first events one by one, to see whether the broker works again.
+//   - Send different keys at the same time.
+//   - Send the events that are still unsent one by one, because one bad event can fail a request that it shares with others.
 func (p *batchPublisher) forwardEach(b *outbox.Batch) {
 	sent, alone := make([]bool, b.Len()), 0
 	if p.parallelism < 2 {
@@ -164,7 +178,8 @@ func (p *batchPublisher) forwardEach(b *outbox.Batch) {
 	}
 }
 
-// forwardOneByOne sends and marks each event that is false in sent. It stops at the first that fails, and then returns false.
+// forwardOneByOne sends each event i for which sent[i] is false, and sets sent[i]. It stops at the first failure, and then returns
+// false.
 func (p *batchPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
 	for i := range sent {
 		if sent[i] {
@@ -185,6 +200,7 @@ func (p *batchPublisher) forwardOneByOne(b *outbox.Batch, sent []bool) bool {
 	return true
 }
 
+// forwardOne sends one event through the user's middlewares to the publisher.
 func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
 	if err := b.Context().Err(); err != nil {
 		return event.Receipt{}, event.ErrNotAttempted
@@ -231,7 +247,7 @@ func (p *batchPublisher) publish(b *outbox.Batch, msg *message.Message) (event.R
 	}
 }
 
-// outgoing returns the message as the publisher gets it.
+// outgoing converts a stored message into the form that the publisher gets.
 func (p *batchPublisher) outgoing(msg *message.Message) (*message.Message, error) {
 	if p.pack {
 		return header.Pack(msg)
@@ -246,6 +262,7 @@ func (p *batchPublisher) isRefused(b *outbox.Batch) bool {
 	return b.Generation() <= p.refused[b.Topic()]
 }
 
+// refuse records a failure in b, so that no later batch of the same topic and generation is sent.
 func (p *batchPublisher) refuse(b *outbox.Batch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,5 +1,12 @@
 package inbox
 
+// This file handles several events in one transaction, to save commits. Each event is a member of the batch, and its handler's work is
+// its effect. share shows the steps: begin, insert the inbox rows of all members (take), run the effects one after another (apply),
+// commit.
+//
+// The transaction has two modes. Without savepoints it is faster, but one failed effect spoils it, and everything is rolled back. With
+// a savepoint before each effect, only the failed effect is undone, and its inbox row is deleted before the commit.
+
 import (
 	"context"
 	"database/sql"
@@ -16,8 +23,9 @@ import (
 )
 
 const (
-	// batchTime is the time after which a shared transaction starts no more effects. Half of deadlock_timeout applies if that is
-	// less. A transaction that waits for the batch looks for a deadlock after deadlock_timeout, and would become the victim.
+	// batchTime is the time after which a shared transaction starts no more effects. If half of PostgreSQL's deadlock_timeout is
+	// shorter, that is the limit. Another transaction that waits for the batch's locks checks for a deadlock after deadlock_timeout,
+	// and would be the one that PostgreSQL aborts.
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
@@ -45,14 +53,14 @@ var (
 type sharedTx struct {
 	effectTx
 	savepoints bool          // each effect has a savepoint, so a failure undoes only that effect
-	xid        string        // as it was when the transaction took its events
-	startFor   time.Duration // how long it starts effects
-	queues     []*queue      // of effects without a savepoint
+	xid        string        // the transaction's id when it inserted the inbox rows
+	startFor   time.Duration // no effect starts after this time: see batchTime
+	queues     []*queue      // the rows of event.QueueInsert, if there are no savepoints
 	keys       *takenKeys    // nil unless the events have waited in the inbox
 
 	applied    bool // an effect has succeeded, and later effects see its settings
 	inserting  bool // the queues are being emptied
-	committing bool // until then, ErrOutcomeUnknown can only be about another transaction that an effect ran
+	committing bool // COMMIT is being sent; an earlier ErrOutcomeUnknown is about a transaction that an effect began
 	lostRace   bool
 	quick      bool // see quickEffect
 
@@ -61,8 +69,8 @@ type sharedTx struct {
 	unsafe  bool    // an effect has committed, or has rolled back in SQL
 }
 
-// handle runs the transaction and sets each member's outcome or error. A member with neither falls back to Store.Once. The
-// returned error is the reason for that, unless the member has its own reason.
+// handle runs the transaction, and sets each member's outcome or error. A member that gets neither must be handled again, for example
+// alone by Store.Once. member.reason says why or, if it is nil, the returned error does.
 func (t *sharedTx) handle(members []*member) error {
 	for _, m := range members {
 		m.begun, m.wrote, m.later = false, false, nil
@@ -79,7 +87,7 @@ func (t *sharedTx) handle(members []*member) error {
 		return nil
 	}
 	t.lostRace = t.lostRace || failure.LostRace(err)
-	for _, m := range members { // only an effect's own failure outlasts the transaction
+	for _, m := range members { // the transaction has failed, so reset all results except the errors of the effects that ran
 		if m.salvaged {
 			continue
 		}
@@ -94,6 +102,7 @@ func (t *sharedTx) handle(members []*member) error {
 	return err
 }
 
+// share runs the steps of the transaction, from BEGIN to COMMIT.
 func (t *sharedTx) share(members []*member) error {
 	detach := t.endWithout(members)
 	defer detach()
@@ -120,8 +129,11 @@ func (t *sharedTx) share(members []*member) error {
 	return err
 }
 
-// commit ends a transaction whose effects have all run.
-// Sending the next BEGIN with the COMMIT would let a handler that keeps its transaction write into the next event's transaction.
+// commit finishes the transaction after the effects have run. It inserts their queued rows, deletes the inbox rows of the members that
+// were not handled, makes the events due that waited behind the members, and commits.
+//
+// Do not save a round trip by sending the next BEGIN with this COMMIT. A handler that has kept its *sql.Tx could then write into the
+// next event's transaction.
 func (t *sharedTx) commit(taken []*member) error {
 	if err := t.check(taken); err != nil {
 		return err
@@ -151,7 +163,8 @@ func (t *sharedTx) commit(taken []*member) error {
 	return err
 }
 
-// check detects an effect that ended the transaction or ignored an error. With savepoints, releasing the savepoint detects both.
+// check finds out whether an effect has ended the transaction or ignored an SQL error, by asking for the transaction's id. With
+// savepoints it is not needed, because releasing each savepoint fails in both cases.
 func (t *sharedTx) check(taken []*member) error {
 	if t.savepoints || len(taken) == 0 {
 		return nil
@@ -169,8 +182,8 @@ func (t *sharedTx) check(taken []*member) error {
 	return infrastructure("batch: check transaction", err)
 }
 
-// insertQueued inserts the queued rows of effects that ran without savepoints. Any effect may have caused an error. The time
-// limit is short, so that all members have time left to run again.
+// insertQueued inserts the queued rows of effects that ran without savepoints. An error cannot be traced to one effect, so it spoils
+// the whole transaction. The time limit is short, so that all members have time left to run again.
 func (t *sharedTx) insertQueued() error {
 	ctx, cancel := context.WithTimeout(t.ctx, insertTime)
 	defer cancel()
@@ -227,7 +240,7 @@ func (t *sharedTx) apply(taken []*member) error {
 		case time.Since(start) > t.startFor:
 			m.reason = errNoTime
 			continue
-		case t.lostRace: // the rival waits for the locks of the earlier effects
+		case t.lostRace: // an effect has lost a conflict over a lock; finish soon, because the other transaction waits for our locks
 			m.reason = errGaveWay
 			continue
 		}
@@ -266,7 +279,8 @@ func (t *sharedTx) effect(m *member) error {
 	return nil
 }
 
-// protected keeps or undoes an effect that ran after a savepoint.
+// protected finishes an effect that ran after a savepoint. If the effect has succeeded, protected keeps its writes and sets the next
+// savepoint. Otherwise it rolls back to the savepoint. err is the effect's error, and queued says whether it has rows to insert.
 func (t *sharedTx) protected(m *member, run *effectRun, queued bool, err error) error {
 	if err == nil && queued {
 		err = t.insertRowsOf(run)
@@ -297,7 +311,8 @@ func (t *sharedTx) protected(m *member, run *effectRun, queued bool, err error) 
 	return t.lostSavepoint(m, "roll back to savepoint", lost)
 }
 
-// lostSavepoint takes the result of a statement about m's savepoint. If the savepoint is gone, m has ended the transaction.
+// lostSavepoint wraps the error of releasing or rolling back to m's savepoint, if there is one. If the savepoint is gone, it notes that
+// m's effect has ended the transaction.
 func (t *sharedTx) lostSavepoint(m *member, doing string, err error) error {
 	if err == nil {
 		return nil
@@ -308,7 +323,8 @@ func (t *sharedTx) lostSavepoint(m *member, doing string, err error) error {
 	return infrastructure("batch: "+doing, err)
 }
 
-// judge decides what becomes of a member whose effect has failed.
+// judge decides whether a member whose effect has failed gets the error, runs again in a batch, or runs again alone. company says
+// whether other effects of the batch could have caused the failure.
 func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
 	f, err := t.observe(run, err)
 	f.Company, f.Tx = company, state
@@ -326,7 +342,7 @@ func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.C
 	}
 }
 
-// undo removes the rows of the chosen events.
+// undo deletes the inbox rows that this transaction has inserted for the chosen members, so that their events do not count as handled.
 func (t *sharedTx) undo(ctx context.Context, on postgres.Executor, taken []*member, chosen func(*member) bool) error {
 	var ids []string
 	for _, m := range taken {

@@ -1,5 +1,11 @@
 package inbox
 
+// This file has the heart of deduplication. One transaction inserts the event's row into the inbox table, and runs the handler's work,
+// called the effect. If the row exists already, the event is a duplicate, and the effect does not run.
+//
+// An event that has failed can be parked: its row waits in the inbox for a later try, and blocks the later events of its key. To "take"
+// an event is to insert its row or, if it is parked, to mark its row as done. once_transaction.go has the rest of the transaction.
+
 import (
 	"cmp"
 	"context"
@@ -20,9 +26,9 @@ import (
 // ErrPayloadMismatch means that the inbox knows the event_id with a different payload. The error is permanent.
 var ErrPayloadMismatch = errors.New("another payload was handled under this event_id")
 
-// ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it
-// wait. The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again.
-// An event without a key is blocked only by a refill of such events.
+// ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it wait.
+// The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again. An event without a key
+// is blocked only while a refill, which copies missed events into the inbox, has unfinished events without a key.
 var ErrBlocked = errors.New("events of this key are parked")
 
 var (
@@ -35,31 +41,38 @@ var (
 const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text)`
 
 // Once runs effect in the transaction that writes the event's inbox row. The event therefore takes effect once for its consumer,
-// despite redeliveries, crashes and takeovers. Once records duplicates and mismatches without running effect. When a parked event
-// takes effect, the same transaction makes the next event of its key due.
+// despite redeliveries, crashes and takeovers. If the inbox knows the event_id already, with the same or another payload, Once records
+// the delivery and does not run effect. When a parked event takes effect, the same transaction makes the next event of its key due.
 //
 // The effect's context carries the transaction (event.TxFromContext) and ends with ctx or at the time limit. An error, a panic or
 // runtime.Goexit rolls the transaction back. After a successful effect, Once commits even if ctx has ended. Above read committed,
 // Once runs the effect again after a serialization failure, up to ten times.
 //
-// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it ends
-// the transaction with the statement ROLLBACK, Once stores the event as a dead letter, because later statements commit by
-// themselves. Both cases are logged, and their errors are permanent.
-// Once cannot always tell. After ROLLBACK and BEGIN, an effect that returns nil commits without the inbox row, which only
-// reconciliation reports. A retry can repeat writes that followed an unseen ROLLBACK. A crash or an outage can hide a commit.
+// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it ends the
+// transaction with the statement ROLLBACK, Once stores the event as a dead letter, because later statements commit by themselves. Both
+// cases are logged, and their errors are permanent.
 //
-// Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts
-// after that wait. If the pool has a limit (SetMaxOpenConns), the effects of all its Stores leave two connections free, or one in a
-// pool of two or three. One more connection is kept for consumers that hold none, and parked events take at most three quarters of
-// the rest, but two in a tiny pool and one for each consumer. The commit is durable even if synchronous_commit is off.
+// Once cannot detect every such mistake:
+//   - If the effect runs ROLLBACK and BEGIN and returns nil, its later writes commit without the inbox row. Only reconciliation reports
+//     this.
+//   - If a ROLLBACK goes unnoticed, a retry can repeat the writes that followed it.
+//   - A crash or an outage can hide that the effect has committed.
 //
-// If an effect times out while it waits for a second connection, the pool runs fewer effects at once for a while. That timeout
-// counts as an attempt only if the limit was already one effect.
+// Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts after
+// that wait. The commit is durable even if synchronous_commit is off.
+//
+// If the pool has a limit (SetMaxOpenConns), all Stores on it share its connections by these rules:
+//   - Effects leave two connections free for other work, or one in a pool of two or three.
+//   - One more connection is kept for consumers that currently have none.
+//   - Parked events use at most three quarters of the rest. They may use two in a tiny pool, and each consumer may always use one.
+//
+// An effect that uses the pool besides its transaction needs a second connection. If it times out while waiting for one, fewer effects
+// run at once for a while. The timeout counts as a failed attempt only if effects were already limited to one at a time.
 //
 // The error wraps:
 //   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if COMMIT was not confirmed.
-//   - ErrInfrastructure if the effect timed out after waiting had left it less than half its time before the deadline of ctx.
-//     That does not count as an attempt.
+//   - ErrInfrastructure if the effect timed out, but had less than half its time because waiting had used up the deadline of ctx. That
+//     does not count as an attempt.
 //   - ErrPayloadMismatch if the event_id is known with another payload.
 //   - ErrBlocked if an event with the same record key is parked.
 //   - The effect's own error otherwise, and also context.DeadlineExceeded if the effect timed out.
@@ -88,7 +101,7 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
 	due := limits.handlerTime(ctx)
 	if limits.IdleTimeout == 0 {
-		limits.IdleTimeout = (due + idleMargin).Round(time.Second) // sessions prepare a statement for each value
+		limits.IdleTimeout = (due + idleMargin).Round(time.Second) // rounded, because each distinct value needs its own prepared statement
 	}
 	// The transaction must outlive ctx to commit during a shutdown. Until the event is taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock. After that, the transaction has its own time limit.
@@ -139,7 +152,8 @@ const (
 	NotBlocked
 )
 
-// prepareOpening chooses the prepared statement that inserts or takes the event's row, if one does.
+// prepareOpening sets up the statement that takes the event, so that it can be sent together with BEGIN in one round trip. It does
+// nothing with NoPrepare, or for a new event that is expected to have no route. due is the time that the effect may take.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	if t.store.noPrepare || t.event.skip != nil && !t.event.Replayed {
 		return
@@ -149,7 +163,7 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 		o.Statement, o.Args = t.store.query(markSQL), t.markArgs(due)
 		return
 	}
-	// Unlike a call of a function, take.sql can wait for a lock before it has set its limits.
+	// Set the timeouts beforehand: take.sql could wait for a lock before it has set them itself.
 	o.Setup = append(o.Setup,
 		"set local "+postgres.IdleSetting+" = '"+postgres.Milliseconds(t.limits.IdleTimeout)+"'",
 		"set local lock_timeout = '"+postgres.Milliseconds(t.limits.LockTimeout)+"'")
@@ -163,7 +177,8 @@ func (t *soleTx) markArgs(due time.Duration) []any {
 		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLock(due)})
 }
 
-// insert returns false if the event has a row already or its key is blocked.
+// insert inserts the event's inbox row, or reads the result if the INSERT was already sent with BEGIN. It returns false if the event
+// has a row already or its key is blocked.
 func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
 	var n int64
 	switch s, o := t.store, t.opening; {
@@ -180,7 +195,9 @@ func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
 	return n == 1, err
 }
 
-// recognize gives a returned event the id of its record, if the consumer has handled that record as an event of its own.
+// recognize chooses the id for a dead-letter record that was put back on its event's topic. The record normally counts as the original
+// event. But if the consumer has already handled the record under the record's own id, recognize uses this id, which makes the delivery
+// a duplicate.
 func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	if e.Returned.RecordID == "" {
 		return e, nil
@@ -198,7 +215,8 @@ func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	return e, nil
 }
 
-// disposed ends a delivery that take refused. Either the event has a row already, or its key is blocked.
+// disposed ends a delivery whose event could not be taken. If the event has a row, it is a duplicate. If it has none, its key is
+// blocked.
 func (s *Store) disposed(ctx context.Context, tx *sql.Tx, e Event) (Outcome, error) {
 	if e.Replayed {
 		return Duplicate, nil
@@ -233,7 +251,8 @@ func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same 
 	return same, nil
 }
 
-// reportOtherTopic logs a delivery whose event_id has the row of another topic, once for each consumer and pair of topics.
+// reportOtherTopic logs an error if a duplicate arrives on another topic than the first event with its event_id. It logs once for each
+// consumer and pair of topics.
 func (s *Store) reportOtherTopic(e *Event, first string) {
 	type topicPair struct{ schema, consumer, a, b string }
 	second := e.Delivery.Topic

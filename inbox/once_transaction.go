@@ -1,5 +1,13 @@
 package inbox
 
+// This file has the transaction of Store.Once. The usual way is short: take writes the event's inbox row, and apply runs the handler's
+// work, the effect, and commits. If the event was parked for a retry, later events of its key may wait behind it. The commit then also
+// "releases the key", which makes the next of these events due.
+//
+// The rest of the file deals with failures. A failure of the handler must count towards the limit of retries, but a database outage
+// must not. A handler may also have committed or rolled back by itself. So each failure path collects failure.Facts, and judge turns
+// them into the error that Once returns.
+
 import (
 	"context"
 	"crypto/sha256"
@@ -19,29 +27,31 @@ import (
 //go:embed sql/own_row.sql
 var ownRowSQL string
 
-// doneSQL says whether an event's transaction has committed, with an effect or as a skip.
+// doneSQL says whether an event's transaction has committed, either with an effect or with the event recorded as skipped.
 const doneSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done')`
 
 var errClosedEarly = errors.New("the connection was closed before COMMIT")
 
-// soleTx is the transaction of one event.
+// soleTx is a transaction that handles a single event. sharedTx is its counterpart for a batch.
 type soleTx struct {
 	effectTx
 	event *Event
 
-	began   time.Time // before it had a connection
+	began   time.Time // when the attempt began, before the wait for a connection
 	intact  bool      // after the effect, the server confirmed that the session is still in this transaction
 	dropped bool      // the effect has succeeded, but the driver had closed the connection by then
 
 	// Only a parked event has these.
 	mark  *replayMark
 	row   *takenRow
-	key   recordKey // to be released, unless take.sql has done that
+	key   recordKey // the key to release; empty if take.sql has released it
 	role  string    // the database role to release it with
-	stale bool      // the transaction keeps its first snapshot
+	stale bool      // above read committed: the transaction does not see later commits
 }
 
-// take inserts the event's row, or changes a parked or returned event's row to done. The effect may take due.
+// take writes the event's inbox row, and returns false if the effect must not run. For a new event, it inserts the row. For a parked
+// event, or a dead letter that was put back on its topic, it changes the existing row to done. due is the time that the effect may
+// take.
 func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 	e := t.event
 	var returned []byte
@@ -71,7 +81,8 @@ func (t *soleTx) apply(ctx context.Context, due time.Duration, effect func(ctx c
 	return run.explain(t.commit(run))
 }
 
-// call runs the effect. A panic continues, but the effect may have ended the transaction before it.
+// call runs the effect, and reports whether it has queued rows with event.QueueInsert. If the effect panics, call rolls back and checks
+// whether the effect had ended the transaction. The panic then continues.
 func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx context.Context, tx *sql.Tx) error) (queued bool, err error) {
 	result, returned := failure.ErrUnwound, false
 	defer func() {
@@ -87,8 +98,8 @@ func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx conte
 	return queued, err
 }
 
-// hurryAfter cancels the transaction soon after ctx ends, so that a silent database delays no shutdown and no retry. A commit is
-// hurried only by a shutdown.
+// hurryAfter cancels the transaction shortly after ctx ends, so that a database that does not answer cannot delay a shutdown or a
+// retry. If the transaction is going to commit (rollsBack is false), only a cancelled ctx has this effect, not an expired deadline.
 func (t *soleTx) hurryAfter(ctx context.Context, rollsBack bool) (stop func() bool) {
 	cancel := t.cancel
 	return context.AfterFunc(ctx, func() {
@@ -98,8 +109,11 @@ func (t *soleTx) hurryAfter(ctx context.Context, rollsBack bool) (stop func() bo
 	})
 }
 
-// failed rolls back after an effect's error. Both drivers drop the connection when a statement's context ends, so a lost
-// connection is an outage only if the database does not answer. Otherwise a statement that always times out would repeat for ever.
+// failed rolls back after the effect has returned an error, and decides whose fault the failure is.
+//
+// A lost connection does not prove an outage, because lib/pq and pgx also drop the connection when a statement's context ends. So
+// failed checks whether the database answers. Otherwise a statement that always times out would count as an outage, and be retried for
+// ever.
 func (t *soleTx) failed(run *effectRun, err error) error {
 	defer t.hurryAfter(run.ctx, true)()
 	f, err := t.observe(run, err)
@@ -142,8 +156,8 @@ func (t *soleTx) commit(run *effectRun) error {
 	return nil
 }
 
-// notSent ends a transaction whose connection was closed before COMMIT. Usually the effect has ignored a statement whose context
-// ended. That would repeat for ever if it counted as an outage.
+// notSent handles an effect that returned nil although its connection was closed, so that COMMIT cannot be sent. Usually a statement
+// has timed out, and the effect has ignored the error. This must not count as an outage, or the event would be retried for ever.
 func (t *soleTx) notSent(run *effectRun) error {
 	f, err := t.observe(run, errClosedEarly)
 	f.Step, f.Tx = failure.Finish, t.rollBack(failure.Lost)
@@ -151,7 +165,8 @@ func (t *soleTx) notSent(run *effectRun) error {
 	return t.judge(f, err)
 }
 
-// notReleased rolls back after a failed release. That is the first statement after the effect, so open rows show there.
+// notReleased rolls back after the statement that releases the key has failed. It is the first statement after the effect, so the
+// effect may be at fault: for example, it may have left sql.Rows open, or ignored an error that aborted the transaction.
 func (t *soleTx) notReleased(err error) error {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err), Tx: t.rollBack(failure.Usable)}
 	switch {
@@ -172,7 +187,7 @@ func (t *soleTx) notReleased(err error) error {
 // commitError names the step in an error of COMMIT.
 func commitError(err error) error {
 	switch f := notCommitted(err); {
-	case f.Step == failure.Commit, f.Tx != failure.Usable: // the verdict explains it
+	case f.Step == failure.Commit, f.Tx != failure.Usable: // failure.Judge adds the explanation
 		return err
 	case IsInfrastructure(err):
 		return infrastructure("commit", err)
@@ -180,8 +195,9 @@ func commitError(err error) error {
 	return fmt.Errorf("inbox: commit: %w", err)
 }
 
-// releaseAfterwards releases the key in a read committed transaction of its own. An old snapshot would miss a follower that was
-// blocked meanwhile. If the process ends first, the key stays blocked until a Subscriber's sweep finds it.
+// releaseAfterwards releases the key in a separate transaction at read committed. A transaction at a stricter level would not see an
+// event that began to wait after its snapshot. If the process ends first, the key stays blocked until a Subscriber's periodic check
+// finds it.
 func (t *soleTx) releaseAfterwards() {
 	if t.key.hash == nil {
 		return
@@ -193,7 +209,8 @@ func (t *soleTx) releaseAfterwards() {
 	}
 }
 
-// judge returns the error of a transaction that is over. It returns nil if a successful effect has committed by itself.
+// judge turns the facts about a failed transaction into the error for the caller. It first checks whether the effect has committed by
+// itself. If the effect has done so and returned no error, the event is handled, and judge returns nil.
 func (t *soleTx) judge(f failure.Facts, err error) error {
 	t.endTx()
 	switch {
@@ -201,7 +218,7 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 		if t.hasRow() {
 			f.Tx = failure.Committed
 		}
-	case t.intact, t.silent, f.Step == failure.Commit, f.Stopped && f.Tx == failure.Lost: // nothing to find, or no time to look
+	case t.intact, t.silent, f.Step == failure.Commit, f.Stopped && f.Tx == failure.Lost: // no need to look for a commit, or no time
 	default:
 		t.reportUnseenCommit()
 	}
@@ -220,8 +237,8 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	return verdict.Explain(err)
 }
 
-// hasRow reports whether the event's row has committed. If that stays unknown, the error is logged, because the next delivery
-// would take the row for an ordinary duplicate.
+// hasRow reports whether the event's row has committed. If the query fails, hasRow logs an error. This is the only chance to warn of a
+// partial commit, because the next delivery would look like an ordinary duplicate.
 func (t *soleTx) hasRow() bool {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
@@ -233,9 +250,9 @@ func (t *soleTx) hasRow() bool {
 	return done
 }
 
-// reportUnseenCommit logs an event that has its row although its attempt failed. The effect may have committed, and then begun
-// another transaction or lost the connection. The next attempt would take the row for an ordinary duplicate. The verdict stays,
-// because another delivery may have written the row since the rollback.
+// reportUnseenCommit logs an event that has its row although its attempt failed. The effect may have committed, and then begun another
+// transaction or lost the connection. Without this log line, the next attempt would look like an ordinary duplicate. The attempt still
+// counts as failed, because the row could also come from another process that has just handled the event.
 func (t *soleTx) reportUnseenCommit() {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
@@ -257,8 +274,8 @@ func (s *Store) reportCommit(e *Event) {
 	s.logger.Error("A handler committed the inbox's transaction", failure.SelfCommit.Explain(nil), e.logFields())
 }
 
-// giveUp stores an event whose effect may have committed in part, so that only a person runs it again. It publishes no dead-letter
-// record, which a requeuer would send back.
+// giveUp makes the event a dead letter after its effect has run ROLLBACK. Later statements of the effect may have committed, so a
+// person must decide about a retry. giveUp publishes no dead-letter record, because a requeuer could send it back automatically.
 func (s *Store) giveUp(e *Event) {
 	ctx, cancel := postgres.Settling(context.Background())
 	defer cancel()

@@ -23,7 +23,7 @@ type Publisher struct {
 	config     PublisherConfig
 	logger     watermill.LoggerAdapter
 	producer   *producer.Producer
-	inspecting chan struct{} // a token for each topic that CheckKeys is reading
+	inspecting chan struct{} // a semaphore that limits how many topics CheckKeys reads at once
 
 	partitionerGiven bool
 
@@ -77,15 +77,19 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// Produce queues the messages and returns without waiting for a broker. Make the calls for one topic one after another: their
-// order is the order on each partition. The queues have no limit, so you must limit how much you queue.
+// Produce is the asynchronous form of Publish, which the relay uses. It queues the messages and returns without waiting for a broker.
+// Make the calls for one topic one after another: their order is the order on each partition. The queues have no limit, so you must
+// limit how much you queue.
 //
 // onResult is called once for each message, in order for each partition and concurrently for different partitions. It must return
 // quickly, because its send queue waits. It runs inside Produce only if the publisher is closed.
 //
-// A failed message blocks its partition for its generation and all lower generations. Their queued and later messages are not
-// sent and fail with event.ErrNotAttempted. To continue, raise the generation and send again from the first unacknowledged
-// message. If ctx ends before a message is sent, the message fails with event.ErrNotAttempted and the cause.
+// generation is a number of your choice that keeps the order after a failure. Once a message fails, its partition sends no more
+// messages with the same or a lower generation. They fail with event.ErrNotAttempted. To continue, send again from the first
+// unacknowledged message, with a higher generation. For example, if B of A, B, C fails in generation 1, C is not sent, and you produce
+// B and C in generation 2.
+//
+// If ctx ends before a message is sent, the message fails with event.ErrNotAttempted and the cause.
 //
 // A permanent error (event.IsPermanent) concerns only its message: ErrTooLarge, an invalid topic name, or a record that the
 // broker refused when sent alone. Any other error is not the message's fault, and the outcome may be unknown. Until a topic's
@@ -98,7 +102,7 @@ func (p *Publisher) Produce(
 	messages []*message.Message,
 	onResult func(i int, receipt event.Receipt, err error),
 ) {
-	// onResult has no guard: its caller would wait for ever for the result that a panic has dropped.
+	// A panic of onResult is deliberately not recovered. The caller of Produce would otherwise wait for ever for the lost result.
 	p.producer.Produce(ctx, topic, generation, messages, onResult)
 }
 
@@ -127,8 +131,8 @@ func (p *Publisher) Close() error {
 	return nil
 }
 
-// record returns a record even after an error. Its key puts the failed message into the right send queue, unless the user's
-// Marshaler chooses other keys.
+// record marshals a message. If marshaling fails, it returns the error together with a record that has only topic and key. The key
+// tells the producer which partition the failure must block, unless the user's Marshaler would have chosen another key.
 func (p *Publisher) record(topic string, msg *message.Message) (*kgo.Record, error) {
 	record, err := p.marshal(topic, msg)
 	if err == nil {

@@ -1,5 +1,10 @@
 package kafka
 
+// This file runs one call of Subscriber.Subscribe. A franz-go client joins the consumer group and fetches records. dispatch adds them
+// to package keyqueue, whose workers deliver them as Watermill messages, in order for each key. Begin with run.
+//
+// A partition is full when keyqueue holds as many of its unhandled records as it may. Fetching then waits, or pauses this partition.
+
 import (
 	"context"
 	"errors"
@@ -28,13 +33,13 @@ const (
 	patience = 100 * time.Millisecond
 	// fetchWait is how long a broker holds a fetch that finds no record. A resumed partition joins only the next fetch.
 	fetchWait = 500 * time.Millisecond
-	// minFetchPause and maxFetchPause bound the pause after a fetch that returned only errors. franz-go itself repeats a refused
-	// fetch as soon as its error is polled.
+	// minFetchPause and maxFetchPause bound the pause after a fetch that returned only errors. Without the pause, franz-go would repeat
+	// a refused fetch at once.
 	minFetchPause = 20 * time.Millisecond
 	maxFetchPause = time.Second
 )
 
-// groupSubscription is one member of the group on one topic: run polls, the workers deliver.
+// groupSubscription is one member of a consumer group, which reads one topic.
 type groupSubscription struct {
 	config SubscriberConfig
 	topic  string
@@ -53,13 +58,13 @@ type groupSubscription struct {
 	symptoms *contact.Logger
 	stored   *storedOffsets
 	member   membership
-	unsteady sync.Map // the errors of inventsUUID that are logged
+	unsteady sync.Map // the errors about an Unmarshaler's random UUIDs that were logged already
 
 	began   atomic.Int64 // see learnBeginning; -1 = not known
 	renewed time.Time    // owned by poll
 
 	mu          sync.Mutex
-	id          [16]byte // of the topic that was fetched from last
+	id          [16]byte // Kafka's id of the topic, as of the latest fetch
 	subscribed  time.Time
 	newest      map[int32]int64               // end offsets when the subscription began
 	initial     map[int32]int64               // for OffsetStore.LoadOffsets; replaced, never changed
@@ -137,7 +142,8 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	return s, err
 }
 
-// run serves the subscription until ctx is done or closing is closed.
+// run fetches and delivers records until ctx is done or closing is closed. It then waits for the running handlers, commits their
+// offsets, and leaves the group.
 func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 	logkeys.Routine(s.logger, "Subscribed", nil)
 	stopWorkers := s.workers.Start()
@@ -169,14 +175,15 @@ func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 	s.workers.Release(s.config.CloseTimeout, s.allPartitions()...)
 	stopWorkers()
 	s.commitLast()
-	stopper.Go(stopKeeping) // a slow store must not delay the hand-over
+	stopper.Go(stopKeeping) // in the background, so that a slow OffsetStore does not delay leaving the group
 	s.leave()
 	stopper.Wait()
 	s.abandon()
 	logkeys.Routine(s.logger, "Unsubscribed", nil)
 }
 
-// poll takes records as fast as partitions have room for them. Messages carry the values of ctx.
+// poll fetches records as fast as the partitions have room for them, until the context polling ends. Messages carry the values of ctx.
+// When the stored offsets require reading from another place, untilSeek ends, which interrupts the fetch so that poll can seek.
 func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
@@ -186,7 +193,7 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 		refuse := false
 		if polling.Err() == nil {
 			s.dispatch(ctx, fetches)
-			if untilSeek.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // such a poll blocks rebalances too
+			if untilSeek.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // an interrupted poll also blocks rebalances, so seeking is safe
 				refuse = s.seek()
 				untilSeek = s.stored.untilSeek(polling)
 			}
@@ -247,6 +254,7 @@ func (s *groupSubscription) hasOthers(full []*keyqueue.Partition) bool {
 	return len(full) != len(s.readOffsets)
 }
 
+// dispatch adds fetched records to the key queues of their partitions.
 func (s *groupSubscription) dispatch(ctx context.Context, fetches kgo.Fetches) {
 	fetches.EachError(s.fetchFailed)
 	fetches.EachTopic(func(fetched kgo.FetchTopic) {

@@ -1,5 +1,15 @@
 package outbox
 
+// This file has the jobs of a running relay: read events from the outbox, send them, and record the progress. The loop in
+// relay_session.go calls the start functions in each turn. They follow one pattern: check that the job is due, ask the engine for a
+// plan, and run the slow part in another goroutine with s.async. The function that the slow part returns runs back in the loop, so it
+// can change the session's state without a lock.
+//
+// Terms:
+//   - A shard is a part of the outbox that one relay owns at a time. Its frontier says how far it has been read.
+//   - A receipt records that the broker has acknowledged an event. A parked event is stored as unsent, to be sent later.
+//   - A write is fenced: it changes nothing if another relay has taken the shard, or if the database has restarted or failed over.
+
 import (
 	"context"
 	"errors"
@@ -13,16 +23,18 @@ import (
 )
 
 const (
-	// thoroughPause is the longest time for which a relay reads only the recent transactions.
+	// Most reads are cheap, and look only at recently ended transactions. A thorough read searches every shard. After thoroughPause,
+	// the next read is a thorough one.
 	thoroughPause = time.Second
 
-	// After a read with manyEvents, the next one would probably find too many among the recent transactions.
+	// If a read finds at least manyEvents, the next read is thorough, because a cheap read would probably find too many events.
 	manyEvents = 150
 
-	// rereadLogPause is the time between two lines about a search of the history.
+	// rereadLogPause is the time between two log lines of logRereading.
 	rereadLogPause = 10 * time.Second
 )
 
+// startRead begins to read the next events from the outbox, if a read is due and the engine has memory for them.
 func (s *session) startRead() {
 	r := &s.reads
 	if !s.due(&r.statementState) {
@@ -37,8 +49,8 @@ func (s *session) startRead() {
 	p, ok := s.engine.PlanRead()
 	if !ok {
 		r.intake = intakeFull
-		s.listener.mute(false) // no read counts the free shards now
-		// Without reads the session would miss the changes of operators, which may free memory.
+		s.listener.mute(false) // reads also report free shards, so without reads the relay needs notifications
+		// Memory is full. Reads normally show whether an operator has changed something, so ask separately: a change may free memory.
 		if !s.once && s.parking.ready(s.now) && !s.now.Before(r.controlAt) {
 			r.controlAt = s.now.Add(max(s.sub.config.PollInterval, storePause))
 			s.readControl()
@@ -76,7 +88,7 @@ func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	r, now := &s.reads, time.Now()
 	s.sub.timers.Notice(res.LastTimer)
 	if res.FreeShards > r.freeShards {
-		wakeup.Nudge(s.sub.freed) // a muted listener misses their announcement
+		wakeup.Nudge(s.sub.freed) // claim them: the notification about them is missed while the listener is muted
 	}
 	r.freeShards = res.FreeShards
 	r.controlAt = now.Add(max(s.sub.config.PollInterval, storePause))
@@ -108,7 +120,8 @@ func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	}
 }
 
-// logRereading tells the operator why new events wait, while the relay passes a long history.
+// logRereading logs the progress while the relay searches many old events for unsent ones, so that an operator sees why new events
+// wait.
 func (s *session) logRereading(now time.Time) {
 	r := &s.reads
 	at, to := s.engine.Rereading()
@@ -135,6 +148,8 @@ func (s *session) startBatches() {
 	s.wakeBy(s.now) // more may be ready
 }
 
+// startSettle begins to write the receipts of the events that the broker has acknowledged. It may wait briefly, so that more receipts
+// share one statement.
 func (s *session) startSettle() {
 	if len(s.engine.Acked) == 0 || !s.due(&s.settling) {
 		s.release()
@@ -180,12 +195,14 @@ func (s *session) startSettle() {
 	})
 }
 
-// replaced takes the result of a fenced statement, and reports whether a change of the database has made it refuse all shards.
+// replaced reports whether a fenced write was refused because the database has restarted or failed over. mine and err are the write's
+// results: mine has the shards in which the write was accepted.
 func (s *session) replaced(ctx context.Context, mine map[int16]bool, err error) bool {
 	return err == nil && len(mine) == 0 && s.register.Replaced(ctx)
 }
 
-// refused logs a write that the fence has refused. That is normal after a restart or a failover, so it counts only after a takeover.
+// refused handles a fenced write that was refused. If another relay has taken the shards, the events are counted in the statistics. If
+// the database has restarted or failed over, the refusal is expected, and the session ends so that the relay reads the events again.
 func (s *session) refused(write string, replaced bool, lost []*engine.Shard, events int) {
 	if !replaced {
 		s.fenced(lost, write+" refused: another relay has taken the shards over", events)
@@ -195,13 +212,13 @@ func (s *session) refused(write string, replaced bool, lost []*engine.Shard, eve
 	s.stop(tables.ErrAnchor)
 }
 
-// fenced counts and logs events that this relay may not settle because it has lost their shards.
+// fenced counts and logs events whose result this relay may not store, because it has lost their shards.
 func (s *session) fenced(lost []*engine.Shard, what string, events int) {
 	s.sub.logger.Info(what, watermill.LogFields{"shards": shardNumbers(lost), "events": events})
 	s.sub.stats.fenced.Add(int64(events))
 }
 
-// release gives back the leaving shards that have nothing in flight.
+// release frees the shards that this relay is giving up, as soon as none of their events is being sent.
 func (s *session) release() {
 	if s.storing.running || s.settling.running {
 		return
@@ -228,11 +245,13 @@ func (s *session) release() {
 	})
 }
 
-// announce tells the listening relays that shards are free. The others find out with their next renewal.
+// announce tells the listening relays that shards are free. The others find out when they next renew their lease.
 func (s *session) announce(ctx context.Context) error {
 	return s.register.Announce(ctx, wakeUpChannel(s.sub.config.Schema), shardsFreed)
 }
 
+// startStore begins to save the frontiers, from which a restarted relay continues. It first saves the lanes, the separate frontiers of
+// topics that cannot be sent to for now. In the other order, a crash between the two writes would skip the events of these topics.
 func (s *session) startStore() {
 	if s.engine.StoreNow() {
 		s.storing.at = s.now
@@ -260,6 +279,8 @@ func (s *session) startStore() {
 	})
 }
 
+// startSweep begins a sweep: a safety check for unsent events in the part of the outbox that has been read already. A sweep normally
+// finds nothing. Events that it does find are sent, and logged as an error.
 func (s *session) startSweep() {
 	if s.once || !s.due(&s.sweeping) {
 		return

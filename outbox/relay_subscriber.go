@@ -27,14 +27,15 @@ var ErrLeaseHeld = errors.New("outbox: all shards are leased to other relays")
 // ErrClosed is returned by a subscriber that was closed.
 var ErrClosed = sentinel.New(sentinel.Closed, "outbox: subscriber is closed")
 
-// Subscriber is a relay. It reads the committed events of its shards, emits them, and writes a receipt for each acknowledged
-// event. Any number of relays, in any number of processes, divide the shards between them.
+// Subscriber is a relay: it reads committed events from the outbox, and emits them so that they can be sent to the broker. For each
+// acknowledged event it writes a receipt, which marks the event as sent. The outbox consists of shards, each owned by one relay at a
+// time. Any number of relays, in any number of processes, divide the shards between them.
 //
 // It implements message.Subscriber for Watermill's forwarder component. Each emitted message is the forwarder's envelope, which
 // holds a message and its destination topic.
 //
 // Every committed event is emitted until it is acknowledged, so it may be emitted more than once. Events with the same topic and
-// partition key are acknowledged in the order of their positions.
+// partition key are acknowledged in the order of their positions, which are their numbers in the outbox.
 //
 // All methods are safe for concurrent use.
 type Subscriber struct {
@@ -46,21 +47,21 @@ type Subscriber struct {
 	timers *timers.Firer
 
 	brokerCheck func(ctx context.Context, topic string) error // nil = none
-	freed       chan struct{}                                 // the listener tells the keeper that shards are free
+	freed       chan struct{}                                 // signals that shards are free, so that the relay claims them at once
 
 	closed  context.Context //nolint:containedctx // ends with Close, not with a call
 	close   context.CancelFunc
 	running sync.WaitGroup
-	mu      sync.Mutex // guards closed against running
+	mu      sync.Mutex // keeps a run from starting while Close begins to wait
 
 	batches      sync.Map // token -> *Batch
 	stats        *counters
 	stillFor     time.Duration // a loop without a step for this long is stuck
 	outages      *outages
 	databaseDown atomic.Bool
-	anchor       atomic.Pointer[string]                // of the last session
-	failedTurns  atomic.Int32                          // how often the relay has given way since the broker's last answer
-	emptied      atomic.Pointer[postgres.EmptiedError] // nil unless rows are missing
+	anchor       atomic.Pointer[string]                // identifies the running database that the last session used
+	failedTurns  atomic.Int32                          // how often the relay has left its shards to another since the broker last answered
+	emptied      atomic.Pointer[postgres.EmptiedError] // set if rows that Millrace's tables must have are gone
 
 	clusterSlot //nolint:unused // package transport reaches it through a promoted method
 }
@@ -81,6 +82,7 @@ func NewBatchSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.Lo
 	return newSubscriber(db, config, logger, true)
 }
 
+// newSubscriber builds both kinds of relay. With byRef, each emitted message refers to a batch instead of containing an event.
 func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerAdapter, byRef bool) (*Subscriber, error) {
 	ignored := config.ignored(byRef)
 	config.setDefaults()
@@ -112,11 +114,12 @@ func newSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerA
 // SendToLog declares that PostgreSQL is this relay's broker, for Millrace's own packages. Call it before Subscribe or RunOnce.
 func (s *Subscriber) SendToLog() { s.toLog = true }
 
-// Subscribe starts a relay. It ignores the topic: the channel carries the events of all topics. After ctx ends or Close is
-// called, the relay settles the events in flight and closes the channel.
+// Subscribe starts a relay. It ignores the topic: the channel carries the events of all topics. After ctx ends or Close is called, the
+// relay waits for the events that are being sent, stores their results, and closes the channel.
 //
-// It returns ErrClosed, ErrCarrier, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start. If the server allows no
-// more connections, Subscribe succeeds. The relay then logs such errors instead, and waits until it can start.
+// It returns ErrClosed, ErrCarrier, ErrNotMigrated, ErrSequenceBehind or the database's error if the relay cannot start. There is one
+// exception: if the server has no free connection, Subscribe succeeds, and the relay keeps trying in the background. It then logs the
+// errors above instead of returning them.
 func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
 	stop, over, err := s.start(ctx)
 	if err != nil {
@@ -204,8 +207,8 @@ func (s *Subscriber) RunOnce(ctx context.Context, limit int, handle func(*messag
 	return sent, err
 }
 
-// Resolve returns the batch that a message stands for, for Millrace's own packages. It also accepts the message that the
-// forwarder unwrapped from it. It returns ErrUnknownBatch if the message names no live batch, and then no event may be
+// Resolve returns the batch that a message stands for, for Millrace's own packages. The message may be the emitted envelope, or the
+// message that the forwarder took out of it. It returns ErrUnknownBatch if the message names no live batch, and then no event may be
 // reported as sent.
 func (s *Subscriber) Resolve(msg *message.Message) (*Batch, error) {
 	b, ok := s.batches.Load(msg.Metadata.Get(BatchTokenKey))
@@ -215,8 +218,8 @@ func (s *Subscriber) Resolve(msg *message.Message) (*Batch, error) {
 	return b.(*Batch), nil
 }
 
-// Close stops emitting, settles the events in flight and gives the shards back. It waits at most SubscriberConfig.CloseTimeout
-// plus 5 s, even if the database is silent.
+// Close stops emitting, stores the results of the events that are being sent, and gives the shards back. It waits at most
+// SubscriberConfig.CloseTimeout plus 5 s, even if the database is silent.
 func (s *Subscriber) Close() error {
 	s.mu.Lock()
 	s.close()
@@ -228,7 +231,8 @@ func (s *Subscriber) Close() error {
 // CloseBound returns the longest time that Close may take. A router that runs the subscriber should wait this long.
 func (s *Subscriber) CloseBound() time.Duration { return s.config.CloseTimeout + 2*finalBound }
 
-// untilClosed returns a context that ends shortly after CloseTimeout has passed since closing was closed.
+// untilClosed returns a context for the last work of a shutdown. Once the channel closing is closed, the context lasts for CloseTimeout
+// and a short grace period.
 func (s *Subscriber) untilClosed(closing <-chan struct{}) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -261,7 +265,8 @@ func (s *Subscriber) start(ctx context.Context) (stop <-chan struct{}, over func
 	return stopping.Done(), over, nil
 }
 
-// relay runs one session after another until stop.
+// relay is the main loop: it runs one session after another until stop is closed. A session claims shards and sends their events. It
+// ends, for example, when the relay loses its lease on the shards or the database restarts. The next session starts with empty memory.
 func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 	var l *listener
 	var own *tables.Direct

@@ -1,5 +1,8 @@
 package outbox
 
+// This file turns Watermill messages into an INSERT for the outbox table. newInsertion checks the messages and converts them to rows,
+// and insertion.query builds the statement. The publishers of this package use both, and so does SchemaAdapter.
+
 import (
 	"cmp"
 	"database/sql"
@@ -49,10 +52,11 @@ type insertion struct {
 	rows  []stored.Event
 	sizes []int // bytes of each event as a Kafka record
 
-	idAdvice string // for the error about a repeated event_id
+	idAdvice string // appended to the error about a repeated event_id, to say how to avoid it
 }
 
-// open takes the events out of the envelopes of Watermill's forwarder, and returns their real topic.
+// open unwraps messages that come from Watermill's forwarder.NewPublisher, which puts each message and its topic into an envelope. It
+// returns the real topic and messages. Messages without an envelope stay as they are.
 func (c *PublisherConfig) open(topic string, messages []*message.Message) (string, []*message.Message, error) {
 	if c.KeepEnvelopes {
 		return topic, messages, nil
@@ -172,7 +176,8 @@ func delayedUntil(metadata message.Metadata) (time.Time, error) {
 		if year := at.UTC().Year(); err != nil || year < 1 || year > 9999 {
 			return time.Time{}, fmt.Errorf("%w: %s %q is not a time in RFC 3339, such as 2030-01-31T12:00:00Z", event.ErrInvalid, delay.DelayedUntilKey, clip(text))
 		}
-		// A default delay of zero must not take an event out of its key's order when this clock is ahead of the database's.
+		// A time that has passed counts as no delay. If it were stored and the database's clock were behind ours, the event would count
+		// as delayed, and later events of its key could overtake it.
 		if !at.After(time.Now()) {
 			return time.Time{}, nil
 		}
@@ -205,7 +210,7 @@ func (in insertion) cut(maxRows int) (part, rest insertion) {
 	return insertion{in.rows[:n], in.sizes[:n], in.idAdvice}, insertion{in.rows[n:], in.sizes[n:], in.idAdvice}
 }
 
-// query builds the statement.
+// query builds the INSERT. An event that asks for its aggregate's next version gets a statement that also computes this version.
 func (in insertion) query(schema string) wsql.Query {
 	if in.rows[0].AggregateVersion == nextVersion {
 		return insertNext(schema, &in.rows[0])
@@ -213,7 +218,7 @@ func (in insertion) query(schema string) wsql.Query {
 	return in.between(postgres.Statement(insertSQL, schema), "")
 }
 
-// between returns a statement that has the rows of a VALUES list between two texts.
+// between builds a statement from three parts: the text before, a list "($1, $2, ...)" for each row, and the text after.
 func (in insertion) between(before, after string) wsql.Query {
 	text := slices.Grow([]byte(before), columnCount*len(in.rows)*len(", $1234"))
 	args := make([]any, 0, columnCount*len(in.rows))
@@ -247,11 +252,12 @@ const unreadable = `do $$ begin raise exception 'the outbox is read by outbox.Su
 // SchemaAdapter makes Watermill's SQL publisher write to the outbox. Use it if you already create that publisher on your transaction,
 // and turn AutoInitializeSchema off. The zero value is ready to use. It fits watermill-sql v3, and package sqlv4 has the adapter for v4.
 //
-// The package's comment lists the other publishers. Unlike them, this one splits no long list, and returns the driver's error in place
-// of ErrConflict. In a handler, its events inherit nothing and get no derived ids.
+// The package's comment lists the other publishers. Unlike them, SchemaAdapter does not split a long list of messages into several
+// statements, and a repeated event fails with the driver's error instead of ErrConflict. In a handler, its events inherit no metadata
+// from the handled event, and DeriveEventIDs does not apply.
 //
-// It only writes: read with Subscriber. Watermill's SQL subscriber would move its offset past events that have not committed yet,
-// and it has no leases or receipts.
+// SchemaAdapter can only write. To read the outbox, use the relay, [Subscriber]. Watermill's SQL subscriber would move its offset past
+// events that have not committed yet, and it has no leases or receipts.
 type SchemaAdapter struct {
 	// Schema holds the outbox tables. The default is DefaultSchema.
 	Schema string

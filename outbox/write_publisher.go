@@ -135,7 +135,8 @@ func (p *ContextPublisher) PublishNew(topic string, messages ...*message.Message
 // ends, and the other users of the publisher must be able to continue.
 func (*ContextPublisher) Close() error { return nil }
 
-// txFor returns the messages' transaction, and logs it if that is a handler's on another database.
+// txFor returns the transaction that the messages' contexts carry. It logs an error if the transaction belongs to a handler on another
+// database than this publisher's.
 func (p *ContextPublisher) txFor(topic string, messages []*message.Message) (txcontext.Tx, error) {
 	tx, err := txOf(messages)
 	if err == nil && len(messages) > 0 && messages[0] != nil {
@@ -188,8 +189,9 @@ type PublisherConfig struct {
 	// round trips. The default is DefaultMaxRows, and the limit is 5041.
 	MaxRows int
 
-	// Insert is a statement from PrepareInsert. It is used for single events, not for lists. An event that asks for its
-	// aggregate's next version then takes a second statement. The default is nil, which works behind every pooler.
+	// Insert is an optional prepared statement from PrepareInsert, which saves a round trip with lib/pq. It is used when you publish
+	// one event, not several. If the event needs its aggregate's next version, getting the version takes a second statement. The
+	// default is nil, which works behind every pooler.
 	Insert *sql.Stmt
 
 	// Tracer records each write, and stores the trace of the message's context with the event. That metadata counts towards
@@ -263,9 +265,11 @@ func PrepareInsert(ctx context.Context, db *sql.DB, schema string) (*sql.Stmt, e
 // Give it the function that you gave watermill-kafka's NewWithPartitioningMarshaler. The relay keeps order only for keys that the
 // outbox knows, and a marshaler runs too late for that.
 //
-// Directly around a pipeline's Publisher, key decides for every event, as it did in the marshaler. Around any other publisher, an
-// event with the metadata partition_key keeps that key. The messages are not changed. If key fails, nothing is written.
-// Watermill's forwarder.NewPublisher may be on either side: key always gets the event and its real topic. Close closes publisher.
+// If publisher is a pipeline's Publisher, the function key chooses the key of every event, as it did in the marshaler. With any other
+// publisher, an event that already has the metadata partition_key keeps it.
+//
+// Your messages are not changed. If key fails, nothing is written. Watermill's forwarder.NewPublisher may wrap this publisher, or be
+// wrapped by it: key always gets the event and its real topic. Close closes publisher.
 func WithKeys(publisher message.Publisher, key func(topic string, msg *message.Message) (string, error)) message.Publisher {
 	return &keyedPublisher{publisher, key}
 }
@@ -304,5 +308,5 @@ func (p *keyedPublisher) Publish(topic string, messages ...*message.Message) err
 	return p.Publisher.Publish(topic, keyed...)
 }
 
-// dropKey is needed for an envelope, whose own key counts only if its content has none.
+// dropKey removes a message's partition key. A key that is set on a forwarder's envelope counts only if the message inside has none.
 func dropKey(msg *message.Message) { delete(msg.Metadata, event.PartitionKeyKey) }

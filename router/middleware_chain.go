@@ -1,5 +1,9 @@
 package router
 
+// This file sets up the handlers that are added with Consume or Handle. Each is wrapped in a delivery.Consumer, the "core", which
+// deduplicates events, runs the handler in a transaction, retries, and stores failed events. middleware.go does the same for the
+// handlers of Subscriber.
+
 import (
 	"fmt"
 	"sync"
@@ -22,23 +26,24 @@ var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its me
 func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		h = wrap(h, c.inner)
-		// Middleware that was added to Watermill's router after the consumer is part of h too.
+		// The core must know whether h contains a user's middleware, to watch it for mistakes. This includes middleware that was added
+		// to Watermill's router after the consumer.
 		wrapped := c.routes == nil || c.routes[topic].Wrapped() || order.Wraps(h, c.handlers[topic])
 		steps := r.steps(c, topic)
 		steps.KeyQueues = keyQueues
 		core, invalid := delivery.NewConsumer(steps, h, wrapped)
 		var reported sync.Once
 		h = func(msg *message.Message) ([]*message.Message, error) {
-			if invalid != nil { // no event is at fault, so none becomes a dead letter
+			if invalid != nil { // a bad configuration is no event's fault, so the error must not make dead letters
 				return nil, fmt.Errorf("router: %w: %w", inbox.ErrInfrastructure, invalid)
 			}
 			copied := message.HandlerNameFromCtx(msg.Context()) == ""
 			err := core.Handle(msg)
-			if err == nil && copied && isNacked(msg) { // the router would acknowledge the original
+			if err == nil && copied && isNacked(msg) { // only a copy was nacked, so after nil the router would ack the original
 				err = errCopied
 				reported.Do(func() { r.logger.Error("Middleware passes on a copy of each message", err, middleware.LogFields(msg)) })
 			}
-			if failure.DiskFull(err) { // the disk may have refused only the row of a failed event
+			if failure.DiskFull(err) { // start an outage here too: the full disk may show only when a failed event is stored
 				r.outage.Notice(err)
 			}
 			if err != nil {

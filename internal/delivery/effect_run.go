@@ -15,8 +15,10 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
-// effectRun is the part of an attempt that happens in the event's transaction. The inbox may run it more than once. Each step adds
-// one feature and calls the next: run, withFollowUps, withSkip, callHandler.
+// effectRun is the work inside an event's transaction: it prepares the message, calls the user's handler, and writes the events that
+// the handler returns. The inbox may run it more than once in one attempt, for example after a serialization failure.
+//
+// Each of these methods adds one feature and calls the next: run, withFollowUps, withSkip, callHandler.
 type effectRun struct {
 	effect   *Effect
 	delivery *Delivery
@@ -28,7 +30,7 @@ type effectRun struct {
 	published atomic.Bool // the latest run has written to the outbox
 }
 
-// newRun gives the message the identity that the handler must see. Call restore afterwards.
+// newRun saves the message's state, and sets the UUID and event_id that the handler must see. Call restore afterwards.
 func (f *Effect) newRun(d *Delivery) *effectRun {
 	msg, e := d.Message, d.current()
 	r := &effectRun{effect: f, delivery: d, event: e, arrived: arrival{msg.UUID, msg.Metadata, msg.Payload}, metadata: withID(e.Headers, e.ID)}
@@ -36,7 +38,8 @@ func (f *Effect) newRun(d *Delivery) *effectRun {
 	return r
 }
 
-// uuidForHandler returns the message's UUID. For a dead letter that has returned on its topic, it returns that of the original event.
+// uuidForHandler returns the UUID that the handler sees, which is usually the message's own. If the message is a dead-letter record
+// that was put back on its topic, it is the UUID of the original event.
 func uuidForHandler(msg *message.Message, e inbox.Event) string {
 	if e.Returned.RecordID != "" {
 		return header.UUID(e.Headers, e.ID)
@@ -53,9 +56,10 @@ func (r *effectRun) restore(ctx context.Context) {
 	msg.SetContext(ctx)
 }
 
-// run shows the running handler to Health, and rolls back if the route still needs a token.
+// run is the function that the inbox calls in the transaction. It records for Health that a handler is running. If the event must first
+// wait for a rate limit, run returns an error, so that the wait happens outside the transaction.
 func (r *effectRun) run(ctx context.Context, tx *sql.Tx) error {
-	if r.nacked { // a batch repeats an effect that has failed
+	if r.nacked { // a batch of events may run a failed handler again, but a nack cannot be taken back
 		return errNacked
 	}
 	r.delivery.span.Enter()
@@ -67,7 +71,9 @@ func (r *effectRun) run(ctx context.Context, tx *sql.Tx) error {
 	return r.withFollowUps(ctx, tx)
 }
 
-// withFollowUps links the events that the handler writes or returns to the handled event.
+// withFollowUps takes care of the follow-ups: the events that the handler writes or returns. They inherit metadata from the handled
+// event, and the returned ones are written to the outbox. If an operator has asked to handle the event a second time (row.Again),
+// follow-ups that the outbox has from the first time are left out.
 func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	inherited := handled(r.event, r.metadata)
 	r.effect.describeHandler(ctx, inherited)
@@ -92,7 +98,8 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	return r.effect.publish(ctx, r.event, r.metadata, produced, follow, again)
 }
 
-// withSkip records a skip if the event has no route, even after the middleware.
+// withSkip gives the handler the message with the transaction and a fresh copy of the metadata. If no route matches the event's type,
+// it records the event as skipped. It decides this after the handler's middleware has run, which may change the type.
 func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Message, error) {
 	d, msg := r.delivery, r.delivery.Message
 	msg.SetContext(ctx)
@@ -113,7 +120,8 @@ func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Messag
 	return produced, skipped.end(ctx, tx, r.event.ID, d.attempted())
 }
 
-// callHandler also fails if the route has asked for a call, or if the handler has nacked the message.
+// callHandler calls the handler and returns its result. It also returns an error, so that the transaction rolls back, in two cases: the
+// handler has nacked the message, or a handlers.Call route must first call another system outside the transaction.
 func (r *effectRun) callHandler(msg *message.Message) (produced []*message.Message, err error) {
 	if f := r.effect; f.wrapped {
 		produced, err = f.watch.Call(msg, r.event)

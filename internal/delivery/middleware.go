@@ -1,7 +1,11 @@
 package delivery
 
-// A pipeline's Middleware runs a Consumer for the messages of its Subscriptions. It stands among a team's own middleware, which may copy a
-// message, or turn each error into an ack. This file has what Middleware needs beyond that Consumer.
+// This file is the inside of a pipeline's Middleware, which users add to their own Watermill router. For each message that a
+// Subscription has sent to this router, the middleware calls Serve. Serve runs a Consumer, which deduplicates, retries and stores
+// failed events.
+//
+// The user's other middleware can interfere: it may copy a message and so lose its context, or turn an error into an ack, as
+// PoisonQueue does. The code here keeps an event from being lost in these cases.
 
 import (
 	"context"
@@ -23,25 +27,26 @@ var (
 		"move Timeout after Middleware, or set HandlerTimeout instead")
 )
 
-// Middleware is the state that all handlers under one pipeline's Middleware share. It is safe for concurrent use.
+// Middleware is the state that all handlers under one pipeline's Middleware share. It is safe for concurrent use. It tracks the
+// messages that have lost their context. These cannot be handled safely, so Hold makes them wait until the pipeline closes.
 type Middleware struct {
 	closing <-chan struct{}
 	logger  watermill.LoggerAdapter
 
 	lostContexts outage.Log
-	released     atomic.Bool // Hold has returned an error, so an ack may be that of a PoisonQueue
+	released     atomic.Bool // Hold has returned an error, which a PoisonQueue may have turned into an ack
 
 	mu   sync.Mutex
 	held []string // the event_ids of the messages in Hold
 	sent map[sentEvent]int
 }
 
-// NewMiddleware returns a Middleware that holds messages until closing is closed.
+// NewMiddleware returns a Middleware. Closing the channel ends the wait of the messages in Hold.
 func NewMiddleware(closing <-chan struct{}, logger watermill.LoggerAdapter) *Middleware {
 	return &Middleware{closing: closing, logger: logger, sent: map[sentEvent]int{}}
 }
 
-// SubscriptionOf returns the Subscription that has sent the message, or nil if none of this pipeline has.
+// SubscriptionOf returns the Subscription that has sent the message, or nil if the message does not come from this pipeline.
 func (m *Middleware) SubscriptionOf(msg *message.Message) *Subscription {
 	if state := messageStateOf(msg.Context()); state != nil && state.subscription.middleware == m {
 		return state.subscription
@@ -49,7 +54,8 @@ func (m *Middleware) SubscriptionOf(msg *message.Message) *Subscription {
 	return nil
 }
 
-// Core puts the same Consumer around a user's handler as Consume puts around its routes. Serve must call it.
+// Core is the middleware in Subscription.Chain that runs a Consumer around the user's handler h. It works only when called through
+// Serve.
 func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 	core, invalid := NewConsumer(s.config, h, true)
 	return asDelivered(func(msg *message.Message) error {
@@ -60,8 +66,10 @@ func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 	})
 }
 
-// Serve gives a message of the Subscription to its Chain, whose handler is next. It answers an error of the chain with a nack, because
-// a Retry or PoisonQueue in front must not see it. report gets that error, unless a shutdown or a rebalance has caused it.
+// Serve handles one message of the Subscription. next is the user's handler, and chain is next with Subscription.Chain around it.
+//
+// If chain fails, the event must be delivered again. Serve then nacks the message instead of returning the error, which an outer Retry
+// or PoisonQueue would act on. It passes the error to report, unless a shutdown or a rebalance has caused it.
 func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFunc, report func(error)) ([]*message.Message, error) {
 	GrowStack(false) // the router starts a goroutine for each message
 	d := New(msg)
@@ -102,7 +110,7 @@ func (state *messageState) inTransaction() bool {
 	return state.underMiddleware.Load() && state.effects.Load() > 0
 }
 
-// limitsByTime reports whether a time limits the event's rounds, as for a call. state may be nil.
+// limitsByTime reports whether a failing event is retried for a period of time, rather than a fixed number of times. state may be nil.
 func (state *messageState) limitsByTime() bool {
 	return state.isUnderMiddleware() && state.subscription.config.Calls.LimitByTime
 }

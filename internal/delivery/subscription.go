@@ -40,11 +40,15 @@ var (
 	}
 )
 
-// Subscription gives the messages of a consumer's topic to a user's router. The router's middleware makes the attempts, stores their
-// result, and reports that in each messageState. A Subscription is safe for concurrent use.
+// Subscription stands between the subscribers of one topic and a user's Watermill router. It passes each message to the router, and
+// passes the ack or nack back. Begin with Emit. A Subscription is safe for concurrent use.
+//
+// The real work happens in the router's middleware (the chain), which runs the handler and records the event in the inbox table.
+// Subscription and chain communicate through a messageState in the message's context. It tells the chain which consumer the message
+// belongs to, and tells the Subscription whether the event was recorded before its ack.
 type Subscription struct {
-	// Chain is what the pipeline's Middleware puts around the handler. OwnSettings says that only this chain obeys all settings of
-	// the consumer. Set both before the first Emit.
+	// Chain is what the pipeline's Middleware puts around the handler. OwnSettings is true if the consumer has settings that a chain
+	// built by the user would ignore. Set both before the first Emit.
 	Chain       []message.HandlerMiddleware
 	OwnSettings bool
 
@@ -59,10 +63,10 @@ type Subscription struct {
 	undelivered, unrecorded, panics, misfits outage.Log
 }
 
-// NewSubscription returns the Subscription for the messages of a topic, which broker and the inbox deliver.
+// NewSubscription returns the Subscription for a topic. broker is the subscriber that delivers the topic's new events.
 func NewSubscription(config Config, topic string, broker message.Subscriber, middleware *Middleware) (*Subscription, error) {
 	own := config.Settler
-	own.Publisher, own.MaxCrashes = nil, NoCrashLimit // both are up to the chain
+	own.Publisher, own.MaxCrashes = nil, NoCrashLimit // the chain publishes dead letters and counts crashes
 	settler, err := NewSettler(own)
 	if err != nil {
 		return nil, err
@@ -74,14 +78,17 @@ func NewSubscription(config Config, topic string, broker message.Subscriber, mid
 	}, nil
 }
 
-// Emit waits for the end of a pause or an outage, sends a copy of msg to out, and answers msg as the chain answers the copy.
-// It sends nothing once stop is closed. It gives up the answer when gone is closed, because the subscriber then no longer waits for it.
+// Emit sends a copy of msg to the router through out, waits for the copy's ack or nack, and then acks or nacks msg. While the consumer
+// is paused or the database is down, it waits before sending.
+//
+// If stop is closed before the router takes the copy, Emit nacks msg. If gone is closed, the source of msg has ended, so Emit returns
+// without an answer.
 func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
 	if s.script != nil {
 		defer s.script.Busy()()
 	}
 	ctx := msg.Context()
-	_, claimed := inbox.ReplayedFromContext(ctx) // the claim has looked at the pause
+	_, claimed := inbox.ReplayedFromContext(ctx) // an event from the inbox: the statement that fetched it has checked for a pause
 	if !claimed && !s.settler.awaitResume(ctx, s.config.Name) || s.config.Outage.Wait(ctx) != nil {
 		msg.Nack()
 		return
@@ -126,13 +133,13 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 			return
 		}
 	case <-sent.Nacked():
-		if !state.isUnderMiddleware() && !stopping(ctx) { // no attempt has told of this nack
+		if !state.isUnderMiddleware() && !stopping(ctx) { // the message has not reached Middleware, so tell Health of the nack here
 			d := New(msg.CopyWithContext())
 			d.Identify(s.config.Name)
 			d.event.Delivery.Topic = s.topic
 			s.config.Activity.Nacked(d.watched())
 		}
-		if state.running.Load() == 0 && state.panicked.Load() && !stopping(ctx) { // middleware that still runs has not seen the end of its attempts
+		if state.running.Load() == 0 && state.panicked.Load() && !stopping(ctx) { // middleware that is still running may yet count the panic
 			s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, LogKeys(msg, s.config.Name).Fields())
 		}
 	case <-gone:
@@ -141,8 +148,9 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	msg.Nack()
 }
 
-// settleUnrecorded reports an ack that has bypassed the inbox, and returns whether that ack may stand. An event from the inbox
-// becomes a dead letter, because its row would block its key for ever.
+// settleUnrecorded handles a message that was acked although the inbox has not recorded it, for example by a user's filter. It logs the
+// mistake, and returns whether the ack may be passed on. If the event was waiting in the inbox for a retry, it becomes a dead letter.
+// Otherwise its unfinished row would block the later events of its key for ever.
 func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 	d := New(msg)
 	d.Identify(s.config.Name)
@@ -158,8 +166,9 @@ func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 	return err == nil
 }
 
-// compareNames logs a chain that has left its inbox rows behind: on another subscriber, the handler's name was the consumer.
-// It must run before the first event gets a row.
+// compareNames logs an error if the consumer seems to have been renamed by accident. With a plain Watermill subscriber, Dedup stores
+// inbox rows under the handler's name. With a pipeline's Subscriber, it uses the subscriber's name. If only the handler's name has
+// rows, old events would not be recognised as duplicates. compareNames must run before the first event gets a row.
 func (s *Subscription) compareNames(ctx context.Context, handler string) {
 	if handler == s.config.Name || inbox.ValidateConsumer(handler) != nil {
 		return

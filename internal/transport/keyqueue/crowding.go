@@ -1,5 +1,8 @@
 package keyqueue
 
+// This file only writes a diagnosis to the log. A partition is full when it has so many records in memory that fetching pauses. If most
+// of them belong to one key, idle workers cannot get the records of other keys. The log then names the key, and says what to change.
+
 import (
 	"errors"
 	"time"
@@ -11,7 +14,8 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// crowdedAfter is how long a partition must stay full before a key is blamed. A backlog of a quick key has made room by then.
+// crowdedAfter is how long a partition must stay full before a key is blamed. If the key's handler is fast, the partition has room
+// again before this time is over.
 const crowdedAfter = 10 * time.Second
 
 var (
@@ -32,8 +36,8 @@ var (
 // crowding watches a full partition. The partition's mutex guards the fields.
 type crowding struct {
 	timer *time.Timer // nil unless the partition is full
-	log   outage.Log  // never ended, so a key that fills the partition again and again is logged ever more rarely
-	key   queueKey    // of that log
+	log   outage.Log  // spaces out repeated lines; it is not reset when the partition has room, so the same key is logged ever more rarely
+	key   queueKey    // the key that log is about
 }
 
 // watchCrowding starts the watch if the partition is full, and otherwise ends it. The caller holds the mutex.

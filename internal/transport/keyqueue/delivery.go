@@ -1,9 +1,12 @@
 package keyqueue
 
-// Workers deliver the first record of each ready queue, and wait for its answer.
+// This file has the work of one worker. Each key has a queue of records. A worker takes a ready queue, delivers its first record as a
+// message, and waits for the answer: an ack or a nack. Only then can the key's next record be delivered.
 //
-// A message can also step aside (transport.KeyPosition). Its record then moves from its queue's records to the queue's aside, and
-// the queue continues. The record stays unhandled, so no commit passes it. The consumer keeps the order from then on.
+// There is one exception. To store several events of a key with one SQL statement, the consumer needs the next message before it
+// answers the current one. So it can let the current message "step aside", through transport.KeyPosition. The record then moves from
+// queue.records to queue.aside, and the worker is free. The record still counts as unhandled until its ack, so its offset is not
+// committed. From then on, the consumer must keep the key's order itself.
 
 import (
 	"context"
@@ -15,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
+// outcome is how a delivery has ended: with an ack (handled), with a nack (refused), or without an answer (undelivered).
 type outcome int
 
 const (
@@ -23,7 +27,8 @@ const (
 	undelivered
 )
 
-// work delivers the next message of whichever queue is ready, one at a time. shared may be nil.
+// work is the loop of one worker: it takes the next ready queue, and delivers its first record. shared limits these workers together
+// with those that retry events from the inbox. It may be nil.
 func (w *Workers) work(shared *transport.Workers, stopped <-chan struct{}) {
 	for {
 		q, ok := w.ready.pop()
@@ -44,7 +49,7 @@ func (w *Workers) deliver(p *Partition, q *queue) {
 	msg, d := p.source.Decode(p.ctx, head.record)
 	if wait, asked := transport.DecodeLater(d.Undecodable); asked {
 		w.undecoded.Failed(w.config.Logger, transport.DecodingWaits, d.Undecodable, watermill.LogFields{"partition": d.Partition, "offset": d.Offset})
-		q.wait = wait // only proceed reads it, and not while a worker has the queue
+		q.wait = wait // needs no lock: only proceed reads it, and not while a worker has the queue
 		p.end(q, refused)
 		return
 	}
@@ -83,7 +88,8 @@ func (p *Partition) await(msg *message.Message, steps <-chan transport.Aside) (o
 	}
 }
 
-// stepAside moves a queue's first record aside. Its message stays active until it is answered. The caller holds the mutex.
+// stepAside moves a queue's first record to q.aside, and starts a goroutine that waits for the message's answer. The caller holds the
+// mutex.
 func (p *Partition) stepAside(q *queue, aside transport.Aside, msg *message.Message, answered func()) {
 	r := q.records[0]
 	q.records, q.aside = q.records[1:], append(q.aside, r)
@@ -97,7 +103,8 @@ func (p *Partition) stepAside(q *queue, aside transport.Aside, msg *message.Mess
 	})
 }
 
-// hurry ends the wait of the messages that have stepped aside, if no further record can join them. The caller holds the mutex.
+// hurry tells the consumer to store the messages that have stepped aside now, if the partition is full or stopped. They wait for
+// further records to share their statement, and none would come. The caller holds the mutex.
 func (p *Partition) hurry() {
 	if p.lastAside != nil && (p.full || p.stopped) {
 		p.lastAside.Hurry()
@@ -127,7 +134,8 @@ func (p *Partition) endAside(q *queue, r *pending, verdict outcome) {
 	}
 }
 
-// rejoin puts the refused records back at the front of the queue. All messages that have stepped aside must have their answers.
+// rejoin puts the records that stepped aside and were nacked back at the front of the queue, to be delivered again. Call it only when
+// all messages that have stepped aside are answered.
 func (q *queue) rejoin() {
 	if refused := slices.DeleteFunc(q.aside, (*pending).handled); len(refused) > 0 {
 		q.records = append(refused, q.records...)

@@ -10,7 +10,15 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// Partition is the work of this process on an ordered list of records, from its first record until it is handed over or lost.
+// Partition holds the records that this process has fetched from one partition of a topic, until the process hands the partition over
+// or loses it.
+//
+// Add sorts the records into one queue for each key, and workers handle different queues at the same time. So records finish out of
+// order, but an offset may be committed only when all records up to it are handled. For example, if 1, 2 and 4 are handled, the
+// partition reports 2 to its Source. Once 3 is handled, it reports 4.
+//
+// Two optimisations show in the fields. A message can step aside, so that its key's next message is delivered before its ack
+// (delivery.go). A consumer can also take a slice: several records in one call (slices.go).
 type Partition struct {
 	workers  *Workers
 	number   int32
@@ -24,31 +32,31 @@ type Partition struct {
 	mu      sync.Mutex
 	stopped bool
 	dropped bool
-	active  int           // messages that a worker has, or that have stepped aside
+	active  int           // messages that are being delivered and have no ack or nack yet
 	idle    chan struct{} // closed after stop, once no message is active
 	queues  map[queueKey]*queue
-	prefix  []*pending // in offset order, from the first that is not handled
+	prefix  []*pending // all records from the first unhandled one on, in offset order
 	open    int        // number of unhandled records in prefix
 	bytes   int64      // size of the unhandled records
 	full    bool
-	unpause func() // nil unless it is paused
+	unpause func() // resumes fetching; nil unless fetching is paused
 	stock   stock
 	window  window
-	listed  int      // queues in the workers' ready list of messages
-	standby []*queue // ready queues that wait for a place there
+	listed  int      // how many of the queues are in Workers.ready
+	standby []*queue // queues that wait for a place in Workers.ready: see makeReady
 
-	lastAside transport.Aside // nil once it was hurried
+	lastAside transport.Aside // the latest message that has stepped aside; nil after hurry
 	crowding  crowding
 }
 
-// pending is a record that is not committed.
+// pending is a fetched record whose offset cannot be committed yet.
 type pending struct {
 	Position
 	record  any // Record.Content, nil once handled
 	size    int64
 	since   time.Time // its timestamp, or when it was read
 	fetched time.Time
-	alone   bool // a slice has left it, so it is delivered as a message
+	alone   bool // the consumer did not handle it in a slice, so it is delivered as a single message
 }
 
 // NewPartition returns a partition whose messages carry the values of ctx. End it with Release, or with Drop.
@@ -110,6 +118,7 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 	p.hurry()
 }
 
+// queueKey chooses a record's queue. If the whole partition must stay in order, all records share one queue.
 func (p *Partition) queueKey(record Record) queueKey {
 	switch {
 	case p.workers.config.Parallelism == 1, p.workers.config.WholePartitions:
@@ -121,14 +130,15 @@ func (p *Partition) queueKey(record Record) queueKey {
 	}
 }
 
-// IsFull reports whether the partition is full but not paused yet.
+// IsFull reports whether the partition has reached its memory limit, while its fetching is not paused yet.
 func (p *Partition) IsFull() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.full && p.unpause == nil
 }
 
-// Pause calls pause if the partition is full, and then resume once it has room or is dropped. Neither may call the partition.
+// Pause stops the fetching for a full partition by calling pause. It calls resume later, when the partition has room again or is
+// dropped. Both functions run under the mutex, so they must not call the partition's methods.
 func (p *Partition) Pause(pause, resume func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -207,7 +217,13 @@ func (p *Partition) finish(r *pending) {
 	r.record = nil
 }
 
-// proceed makes a queue ready again, lets it rest, or forgets an empty one. No worker or ready list may have the queue.
+// proceed decides what a queue does next:
+//   - It rests if it must first get the answers to messages that have stepped aside.
+//   - After a nack, it is delivered again after a delay.
+//   - If it is empty, it is removed.
+//   - Otherwise it goes to the workers for its next record.
+//
+// The caller holds the mutex. The queue must be neither with a worker nor in a ready list.
 func (p *Partition) proceed(q *queue) {
 	if q.unanswered == 0 {
 		q.rejoin()
@@ -230,7 +246,8 @@ func (p *Partition) proceed(q *queue) {
 	}
 }
 
-// progress moves the commit, the fetching and the window on, after records were handled. acked is how many of them were messages.
+// progress runs after records were handled. It advances the offset to commit, resumes fetching if there is room, and lets slices take
+// later records (slices_window.go). acked is how many of the records were delivered as single messages.
 func (p *Partition) progress(acked int) {
 	p.advance()
 	p.workers.config.TopicPermit.Moved(p.open > 0)

@@ -1,5 +1,8 @@
 package keyqueue
 
+// This file has two lists. A queue holds the unhandled records of one key. A readyList holds the queues that wait for a worker. A queue
+// is either in a ready list or with one worker, never both, so the records of a key are delivered in order.
+
 import (
 	"sync"
 	"time"
@@ -18,31 +21,32 @@ type queue struct {
 	partition *Partition
 	key       queueKey
 	records   []*pending
-	refused   bool          // a message was nacked, and is not yet on its way back
-	wait      time.Duration // the delay that the Unmarshaler has asked for, or 0
+	refused   bool          // a message was nacked, and its redelivery is not scheduled yet
+	wait      time.Duration // how long the Unmarshaler wants the redelivery to wait, or 0
 
-	// See delivery.go.
-	aside      []*pending // in order, from the first that is not handled
-	unanswered int        // of aside
+	// A message can "step aside": the consumer asks for the key's next message before it acks this one, to store both with one
+	// statement. These fields track such messages. delivery.go has the details.
+	aside      []*pending // their records in order, from the first unhandled one on
+	unanswered int        // how many of them have no ack or nack yet
 	last       transport.Aside
-	resting    bool // the queue waits for answers or records, outside the ready lists
+	resting    bool // the queue is in no ready list, and waits for those answers or for new records
 }
 
-// head returns the first record, and the message before it if that has stepped aside.
+// head returns the queue's first record, and the key's latest message that has stepped aside, or nil.
 func (q *queue) head() (pending, transport.Aside) {
 	q.partition.mu.Lock()
 	defer q.partition.mu.Unlock()
 	return *q.records[0], q.last
 }
 
-// MayFollow implements transport.Queue.
+// MayFollow reports whether another record waits behind the first, or can still be fetched. It implements transport.Queue.
 func (q *queue) MayFollow() bool {
 	q.partition.mu.Lock()
 	defer q.partition.mu.Unlock()
 	return len(q.records) > 1 || !q.partition.full && !q.partition.stopped
 }
 
-// Behind implements transport.Queue.
+// Behind describes the records that wait behind the first, up to the given number. It implements transport.Queue.
 func (q *queue) Behind(most int) (waiting []transport.Waiting) {
 	var contents []any
 	q.partition.mu.Lock()

@@ -1,21 +1,25 @@
 package keyqueue
 
+// This file limits how many fetched records a partition keeps in memory. Fetching pauses when the partition reaches one of its limits,
+// and resumes when it is down to half of each. The file also keeps one partition from filling the workers' list of ready queues.
+
 import "time"
 
 // maxUncommitted is how many handled records may wait behind an unhandled record before fetching pauses. It limits how many
 // records are delivered again after a crash.
 const maxUncommitted = 10_000
 
-// stock lets a fast partition hold more than MaxInFlight records, so that its handlers have work until a pause has ended. The
-// partition's mutex guards the fields.
+// stock raises the limit of a fast partition above MaxInFlight. After fetching resumes, new records need up to ResumeDelay to arrive.
+// Without a larger stock of records, fast handlers would be idle during this time. The partition's mutex guards the fields.
 type stock struct {
-	wanted int // records
+	wanted int // how many records the partition should be allowed to hold
 
-	added time.Time // the last Add
+	added time.Time // when records were last added
 	open  int       // unhandled records at that time
 }
 
-// fit sets wanted by the pace since the last Add. Reading resumes at half of wanted, which then lasts for one and a half delays.
+// fit sets wanted to the number of records that the handlers finish in three times delay, at their pace since the last Add. Fetching
+// resumes when half of them are left, which is work for one and a half delays. open is the current number of unhandled records.
 func (s *stock) fit(open int, delay time.Duration) {
 	s.wanted = int(3 * delay * time.Duration(s.open-open) / max(time.Since(s.added), time.Millisecond))
 }
@@ -32,8 +36,8 @@ func (p *Partition) hasRoom() bool {
 
 func (p *Partition) limit() int { return max(p.workers.config.MaxInFlight, p.stock.wanted) }
 
-// makeReady gives a queue to the workers. At most MaxInFlight queues of a partition are in their ready list, because other partitions wait
-// behind them. Further queues stand by in order. The caller holds the mutex.
+// makeReady puts a key's queue into the list from which the workers take their work. All partitions share this list, so each may have
+// at most MaxInFlight queues in it. Its further queues wait in p.standby, in order. The caller holds the mutex.
 func (p *Partition) makeReady(q *queue) {
 	if p.listed >= p.workers.config.MaxInFlight {
 		p.standby = append(p.standby, q)
@@ -43,7 +47,8 @@ func (p *Partition) makeReady(q *queue) {
 	p.workers.ready.push(q)
 }
 
-// taken notes that a worker has taken a queue from the ready list.
+// taken notes that a worker has taken one of the partition's queues from the ready list, and gives the free place to a queue on
+// standby.
 func (p *Partition) taken() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,5 +1,11 @@
 package keyqueue
 
+// This file serves consumers that handle many records in one call, as with handlers.Event.OnSlice. The records of one call are a slice,
+// and the consumer's side is Config.Taker.
+//
+// gather collects a slice from the key queues of one partition, offer passes it to the Taker, and endSlice applies the results. The
+// Taker may leave a record unhandled and mark it as "alone". This record is then delivered as an ordinary message (delivery.go).
+
 import (
 	"cmp"
 	"slices"
@@ -7,10 +13,12 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// SlicedInFlight is the default of MaxInFlight for slices. Fetching resumes at half of it, which still fills the next slices.
+// SlicedInFlight is the default of MaxInFlight for a consumer that takes slices. Fetching resumes when half as many records are left,
+// which is still enough for full slices.
 const SlicedInFlight = 4 * transport.SlicesAtOnce * transport.MaxSliceEvents
 
-// schedule gives a queue to the workers that its first record needs. The caller holds the partition's mutex.
+// schedule puts a queue into the list for slices, or into the list for single messages if its first record cannot go into a slice. The
+// caller holds the partition's mutex.
 func (w *Workers) schedule(q *queue) {
 	if w.config.Taker != nil && !q.records[0].alone {
 		w.sliceable.push(q)
@@ -19,7 +27,8 @@ func (w *Workers) schedule(q *queue) {
 	q.partition.makeReady(q)
 }
 
-// offerSlices offers the records that are ready, one slice at a time. It never waits for a slice to fill.
+// offerSlices is the loop of a goroutine that delivers slices, one at a time. It takes the records that are ready, and never waits for
+// more.
 func (w *Workers) offerSlices() {
 	for {
 		first, ok := w.sliceable.pop()
@@ -35,7 +44,8 @@ func (w *Workers) offerSlices() {
 	}
 }
 
-// part is a record in a slice.
+// part is a record in a slice. queue is the index of its queue in gather's result. before is the latest message of its key that has
+// stepped aside (delivery.go), or nil.
 type part struct {
 	pending *pending
 	record  any
@@ -43,12 +53,13 @@ type part struct {
 	before  transport.Aside
 }
 
-// gather fills a slice from first and other ready queues of the partition. No other worker gets these queues until endSlice.
+// gather collects up to limit records for a slice, in offset order. It begins with the queue first, and adds other ready queues of the
+// partition. No other worker gets the returned queues until endSlice.
 func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	bytes, full := int64(0), false
-	end := max(p.windowEnd(), first.records[0].Offset+1) // offsets begin again in a truncated partition
+	end := max(p.windowEnd(), first.records[0].Offset+1) // always admit the first record: offsets start over in a truncated partition
 	add := func(q *queue) bool {
 		if full || q.partition != p {
 			return false
@@ -76,10 +87,11 @@ func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []pa
 	return queues, parts
 }
 
-// offer returns the records with their fates, or nil if the partition was dropped first.
+// offer decodes the records and passes them to the Taker. It returns them with the Outcome that the Taker has set, or nil if the
+// partition was dropped first.
 func (w *Workers) offer(p *Partition, parts []part) []transport.Record {
 	taken := make(chan []transport.Record, 1)
-	go func() { // like the goroutine of a message, it may outlive the partition
+	go func() { // in its own goroutine, so that a handler that hangs cannot block this worker after Drop
 		records := make([]transport.Record, len(parts))
 		for i, part := range parts {
 			msg, d := p.source.Decode(p.ctx, part.record)
@@ -96,7 +108,7 @@ func (w *Workers) offer(p *Partition, parts []part) []transport.Record {
 	}
 }
 
-// endSlice records the fates of a slice, and makes the rest of its queues ready.
+// endSlice removes the handled records of a slice from their queues, and lets the queues continue with their remaining records.
 func (p *Partition) endSlice(queues []*queue, parts []part, records []transport.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,5 +1,14 @@
 package keyqueue
 
+// This file helps to find a record that crashes the process, when a consumer handles slices: several records in one call.
+//
+// After each start, the consumer counts crashes only for the first unhandled records of a partition. So the records before the bad one
+// must get handled, until the bad record is among the first. But slices are collected key by key, and could reach the bad record early
+// after every start.
+//
+// To prevent this, the slices after a start may take only the oldest unhandled records. This range is the window. It grows as records
+// are handled, and stops applying once it is as large as a full slice.
+
 import (
 	"math"
 	"slices"
@@ -11,14 +20,12 @@ import (
 // windowPatience is how long a window may stand still before it is given up, so that one slow key does not stop the others.
 const windowPatience = 3 * time.Second
 
-// window keeps the short slices after a start among the oldest unhandled records of a partition. A record that crashes the process
-// thus comes after the records before it. A few starts later, that record is among the first events, which get crash notes.
-// The partition's mutex guards the fields.
+// window is the state of one partition's window. The partition's mutex guards the fields.
 type window struct {
 	over   bool
-	acked  int         // messages widen the window too, since a topic's slices may be rare
+	acked  int         // records that were handled as single messages; each widens the window, because slices may be rare
 	beyond []*queue    // ready queues that begin after the window
-	stall  *time.Timer // runs while there are such queues
+	stall  *time.Timer // calls giveUpWindow; runs while beyond is not empty
 }
 
 // windowEnd returns the first offset that no slice may have yet. The caller holds the mutex.
@@ -38,7 +45,7 @@ func (p *Partition) windowEnd() int64 {
 	return math.MaxInt64
 }
 
-// holdBack keeps a ready queue that begins after the window, and reports whether it did.
+// holdBack makes a key's queue wait if its first record lies beyond the window, and reports whether the queue waits.
 func (p *Partition) holdBack(q *queue) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,7 +59,8 @@ func (p *Partition) holdBack(q *queue) bool {
 	return true
 }
 
-// moveWindow counts acknowledged messages, and makes the queues ready that the window has reached. The caller holds the mutex.
+// moveWindow runs after records were handled. It widens the window by acked, and releases the waiting queues whose first record is now
+// inside. The caller holds the mutex.
 func (p *Partition) moveWindow(acked int) {
 	p.window.acked = min(p.window.acked+acked, transport.MaxSliceEvents)
 	if len(p.window.beyond) == 0 {

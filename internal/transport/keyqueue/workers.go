@@ -1,5 +1,12 @@
-// Package keyqueue delivers the records of a subscription: those of one key in order, and different keys at the same time. A broker's
-// subscriber adds the records that it has read, and learns how far they are handled. A queue has the unfinished records of one key.
+// Package keyqueue delivers the records of a subscription: those of one key in order, and different keys at the same time.
+//
+// A broker's subscriber creates [Workers], and a [Partition] for each partition that it reads. It adds the fetched records to the
+// Partition, which keeps a queue for each key. The workers send them to Config.Output as Watermill messages, and wait for the acks.
+// [Source.Passed] then tells the subscriber which offset it can commit.
+//
+// A slice is several records that a consumer handles in one call (slices.go). A message steps aside when the consumer asks for its
+// key's next message before the ack (delivery.go). A parked event has failed earlier, and is retried from the inbox table. Parked
+// events do not pass through this package, but can share its limits.
 package keyqueue
 
 import (
@@ -19,7 +26,7 @@ import (
 // Position is a record's place in its partition.
 type Position struct {
 	Offset int64
-	Epoch  int32 // of Kafka's leader
+	Epoch  int32 // the leader epoch, in Kafka
 }
 
 // Record is a record that a subscriber has read.
@@ -33,7 +40,7 @@ type Record struct {
 
 // Source is the broker's side of a partition.
 type Source interface {
-	// Decode returns a fresh message for a record's content. Its context derives from ctx, and has the delivery.
+	// Decode returns a fresh message for a record's content. Its context derives from ctx, and carries the returned Delivery.
 	Decode(ctx context.Context, content any) (*message.Message, event.Delivery)
 	// Peek describes a record's content without running a user's code.
 	Peek(content any) transport.Waiting
@@ -46,7 +53,7 @@ type Config struct {
 	Output      chan<- *message.Message
 	Taker       transport.Taker        // nil unless the consumer takes slices
 	Shared      *transport.Workers     // nil unless parked events may borrow workers
-	TopicPermit *transport.TopicPermit // nil unless parked events must not run at the same time as these
+	TopicPermit *transport.TopicPermit // nil unless parked events and fetched records must take turns
 	Logger      watermill.LoggerAdapter
 
 	Parallelism      int
@@ -56,10 +63,12 @@ type Config struct {
 
 	// WholePartitions makes one queue of each partition, as Parallelism 1 does. Different partitions still run at the same time.
 	WholePartitions bool
-	// AllPartitions starts a worker for each whole partition. Parallelism then limits only KeyPosition.Spare and the Shared workers.
+	// AllPartitions starts one worker for each partition, instead of Parallelism workers in all. Use it with WholePartitions.
+	// Parallelism then only sets the sizes of transport.KeyPosition.Spare and of Shared.
 	AllPartitions bool
 
-	// ResumeDelay is how long records may take to arrive after a pause. With 0, no partition keeps a stock for that time.
+	// ResumeDelay is how long records may take to arrive after fetching resumes. A fast partition keeps enough extra records in memory
+	// to stay busy for this time. With 0, it keeps no extra records.
 	ResumeDelay time.Duration
 }
 
@@ -68,9 +77,11 @@ type Workers struct {
 	config  Config
 	running sync.WaitGroup
 	served  sync.Map // with AllPartitions, the numbers of the partitions for which a worker was started
-	// With a Taker, queues wait in sliceable, and in ready only for a record that a slice has left.
+	// ready has the queues whose first record is delivered as a single message. sliceable has those whose records can go into a slice,
+	// and is used only with a Taker.
 	ready, sliceable *readyList
-	// aside waits for the answers to messages that have stepped aside, and spare is their transport.KeyPosition.Spare.
+	// aside counts the goroutines that wait for the ack of a message that has stepped aside. These messages hold no worker, so the
+	// semaphore spare limits their further work.
 	aside sync.WaitGroup
 	spare chan struct{}
 
@@ -117,14 +128,14 @@ func (w *Workers) Start() (stop func()) {
 	}
 }
 
-// serve starts a worker for a partition that has had none. A worker takes the queue of any partition.
+// serve adds a worker when it sees a partition's number for the first time. The worker is not tied to this partition.
 func (w *Workers) serve(partition int32) {
 	if _, served := w.served.LoadOrStore(partition, true); !served {
 		w.running.Go(func() { w.work(nil, nil) })
 	}
 }
 
-// Divide gives each partition its share of the bytes in flight.
+// Divide splits MaxInFlightBytes evenly among this number of partitions.
 func (w *Workers) Divide(partitions int) {
 	w.share.Store(max(1, w.config.MaxInFlightBytes/int64(max(1, partitions))))
 }
@@ -140,8 +151,8 @@ func (w *Workers) Wake() {
 	}
 }
 
-// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. After the
-// TopicPermit's Leave, it also waits for the handler of a parked event.
+// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. If the caller has called
+// TopicPermit.Leave, Release also waits for the handler of a parked event.
 func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 	for _, p := range partitions {
 		p.stop()

@@ -1,9 +1,12 @@
 package producer
 
-// series identifies messages that must not overtake a refused message among them. It is either one Publish call, or all Produce
-// calls up to a generation.
+// This file keeps the order after a failure. If message B of A, B, C fails, C must not be sent, or it would arrive before the retry of
+// B. The retry itself must be let through. So each message belongs to a series, and a failure blocks only the rest of its series.
+
+// series is a group of messages that stops at its first failure. Each call of Publish is a series of its own. The caller of Produce
+// chooses the series with a number, the generation, and raises this number when it retries.
 type series struct {
-	call       uint64 // 0 for Produce
+	call       uint64 // the number of the Publish call; 0 for Produce
 	generation uint64
 }
 
@@ -14,6 +17,7 @@ type barrier struct {
 	generation uint64
 }
 
+// fail records that a message of the series has failed.
 func (b *barrier) fail(s series) {
 	if s.call != 0 {
 		b.call = s.call // calls do not interleave, so the last one is enough
@@ -22,8 +26,9 @@ func (b *barrier) fail(s series) {
 	b.blocked, b.generation = true, max(b.generation, s.generation)
 }
 
-// refuses reports whether a message of the series would overtake a refused message. A higher generation is allowed. Lower
-// generations stay blocked even then, because senders with their own generations may share a send queue.
+// refuses reports whether a message of the series must stay unsent. A failure in generation 3 blocks the generations up to 3, and
+// allows 4. They stay blocked after 4 has been seen, because another caller that shares the send queue may still use a lower
+// generation.
 func (b *barrier) refuses(s series) bool {
 	if s.call != 0 {
 		return s.call == b.call

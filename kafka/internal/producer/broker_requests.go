@@ -1,5 +1,8 @@
 package producer
 
+// This file sends produce requests. The send queue of each partition hands one encoded record batch at a time to the brokerSender of
+// the partition's leader. The sender combines the waiting batches into one request, and gives each queue its part of the answer.
+
 import (
 	"context"
 	"errors"
@@ -13,14 +16,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// tierTimeouts is how long the broker may wait for its replicas in each timeout tier. A tier is a connection of its own.
+// tierTimeouts keeps a slow partition from delaying the others. The producer has up to three connections to each broker, called tiers.
+// Each value is how long the broker may wait for its replicas on one of these connections.
 //
-// A request that waits for one partition's replicas blocks its whole connection. When the time is up, the broker acknowledges the
-// other partitions and answers REQUEST_TIMED_OUT for that one. Its batch is then repeated in the next tier, where the broker
-// recognises it and continues to wait. The middle tier keeps partitions that are only slow apart from those that have stopped.
+// A request that waits for one partition's replicas blocks its whole connection. When the time is up, the broker acknowledges the other
+// partitions and answers REQUEST_TIMED_OUT for the slow partition. The slow partition's batch is then repeated in the next tier, where
+// the broker recognises it and continues to wait. The middle tier keeps partitions that are only slow apart from those that have
+// stopped.
 var tierTimeouts = [...]time.Duration{250 * time.Millisecond, 2 * time.Second, 10 * time.Second}
 
-// slowMemory is how long a topic stays off a broker's first tier after a timeout.
+// slowMemory is how long after a timeout a topic's batches for this broker start in the second tier.
 const slowMemory = 30 * time.Second
 
 // route identifies a broker sender.
@@ -57,6 +62,7 @@ type parcel struct {
 
 func (p *parcel) size() int { return parcelOverhead + len(p.topic) + len(p.batch) }
 
+// answer is the broker's result for one batch: the offset of its first record (base), or an error.
 type answer struct {
 	base int64
 	err  error
@@ -176,6 +182,7 @@ func requestTopics(parcels []*parcel) []kmsg.ProduceRequestTopic {
 	return topics
 }
 
+// find picks the parcel's result out of the response to a whole request.
 func (p *parcel) find(response *kmsg.ProduceResponse) answer {
 	for _, topic := range response.Topics {
 		if topic.Topic != p.topic && (topic.TopicID != p.id || p.id == [16]byte{}) {

@@ -43,7 +43,9 @@ func isTooLarge(err error) bool {
 	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) || errors.Is(err, errRequestTooLarge)
 }
 
-// classify says whether an error is the fault of a message, or concerns the whole topic.
+// classify turns the broker's error for a batch into the error that the caller gets. If a message is at fault, the error is marked as
+// permanent. If the whole topic takes no messages, it matches event.ErrTopicUnavailable. Other errors stay as they are. A refused
+// timestamp is no message's fault if all timestamps of the batch came from this machine's clock.
 func classify(err error, chunk []item) error {
 	switch {
 	case errors.Is(err, kerr.InvalidTimestamp) && !slices.ContainsFunc(chunk, func(it item) bool { return !it.byClock }):

@@ -1,5 +1,8 @@
 package producer
 
+// This file tells a health check whether sending works. Code that waits for a broker calls sends.begin before the wait, and sends.end
+// after it. Health reports a wait that has failed, or that has lasted too long.
+
 import (
 	"errors"
 	"fmt"
@@ -10,9 +13,10 @@ import (
 )
 
 const (
-	// sendGrace is how long sends may fail before Health says so. An election takes less.
+	// sendGrace is how long a send may go without success before Health reports it. Kafka elects a new leader in less time.
 	sendGrace = 5 * time.Second
-	// sendMemory is how long a failed send counts if nobody tries again. Another relay may have taken its events over.
+	// sendMemory is how long Health reports a failed send that nobody repeats. The failure must expire, because another process may
+	// have sent the events since.
 	sendMemory = time.Minute
 )
 
@@ -38,7 +42,8 @@ func (p *Producer) Health() error {
 	return fmt.Errorf("kafka: sending to %q has failed for %s: %w", oldest.topic, time.Since(oldest.since).Round(time.Second), oldest.err)
 }
 
-// sends tracks the send queues and destinations that wait for an answer, or whose last wait failed.
+// sends tracks the waits for a broker that are running or have failed. The key of open is the waiter: a *sendQueue that sends a batch,
+// or a *destination that asks for a topic's partitions.
 type sends struct {
 	mu   sync.Mutex
 	open map[any]openSend
@@ -53,6 +58,7 @@ type openSend struct {
 
 func (s openSend) forgotten() bool { return !s.ended.IsZero() && time.Since(s.ended) > sendMemory }
 
+// begin records the start of a wait. After a recent failure, it keeps the time at which the trouble began.
 func (s *sends) begin(key any, topic string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +80,8 @@ func (s *sends) explain(key any, err error) {
 	}
 }
 
-// end records the result of a wait. A verdict on a message or a topic proves that the brokers answer.
+// end records the result of a wait. If the broker has refused a message or a topic, the wait counts as healthy, because the broker has
+// answered. ErrClock is the exception.
 func (s *sends) end(key any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,5 +1,8 @@
 package producer
 
+// This file has the client's side of Kafka's idempotent producer. Each batch carries a producer id, an epoch and a sequence number. The
+// broker uses them to recognise a batch that is sent twice, so a retry writes no duplicate.
+
 import (
 	"context"
 	"math"
@@ -10,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// identity is how the broker knows a send queue. The broker writes one batch for each (id, epoch, sequence), however often
-// the batch arrives. The zero value has no id yet.
+// identity is the producer id, epoch and next sequence number of one partition's send queue. The broker writes one batch for each (id,
+// epoch, sequence), however often the batch arrives. The zero value has no id yet.
 type identity struct {
 	known    bool
 	id       int64
@@ -39,15 +42,17 @@ func (i *identity) abandon() {
 	i.sequence = 0
 }
 
-// producerIDs lets the send queues of one broker sender share a producer id, so that a start costs one request for each broker.
+// producerIDs lets the partitions that are sent over one connection share a producer id. So a starting producer asks each broker for an
+// id once, instead of once for each partition.
 //
-// Apache Kafka (ProducerAppendInfo) and Redpanda (rm_stm) keep the epoch and sequence of an id separately for each partition.
-// Kafka's Java client depends on that too: a partition with batches in flight keeps its epoch while the others use the next.
+// Sharing is safe, because Apache Kafka (ProducerAppendInfo) and Redpanda (rm_stm) keep the epoch and sequence of an id separately for
+// each partition. Kafka's Java client depends on that too: a partition with batches in flight keeps its epoch while the others use the
+// next.
 //
-// The embedded broker keeps one epoch for all partitions. After one queue has raised that epoch, the others are refused once and
-// take another id.
+// Millrace's built-in broker for tests and development keeps one epoch for all partitions. After one queue has raised that epoch, the
+// others are refused once and take another id.
 type producerIDs struct {
-	lock     chan struct{} // a token that guards the other fields
+	lock     chan struct{} // a mutex for the other fields, whose wait a context can cancel
 	current  identity
 	given    map[topicPartition]bool
 	failure  error
@@ -59,8 +64,9 @@ type topicPartition struct {
 	partition int32
 }
 
-// take returns an id that the partition has never had. With an id that it had before, the broker would drop its batches as
-// duplicates. take asks the leader, so that another broker that is silent causes no delay.
+// take returns a producer id for a partition. It is the shared id, unless this partition has used it before. The sequence restarts at
+// 0, so with a used id the broker would drop new batches as duplicates. take asks the partition's leader for a new id, so that a
+// failure of another broker causes no delay.
 func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topicPartition) (identity, error) {
 	since := time.Now()
 	select {
@@ -70,7 +76,7 @@ func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topic
 		return identity{}, ctx.Err()
 	}
 	if !ids.current.known || ids.given[user] {
-		if ids.failedAt.After(since) { // the queues must not wait for a silent broker one after another
+		if ids.failedAt.After(since) { // a request failed while this call waited for the lock: share its error instead of waiting again
 			return identity{}, ids.failure
 		}
 		response, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(ctx, leader)

@@ -20,8 +20,9 @@ const (
 	lookupPatience = 250 * time.Millisecond
 )
 
-// lookups combines the metadata requests of a producer's topics. All topics that are asked for during one request share the
-// next. An answer is therefore never older than its question.
+// lookups asks Kafka for the partitions and leaders of topics, and combines many topics into one metadata request. While a request is
+// running, further callers collect their topics for the next request. They never join the running one, because its answer could be
+// older than the change that made them ask.
 type lookups struct {
 	producer *Producer
 	working  sync.WaitGroup

@@ -1,5 +1,8 @@
 package producer
 
+// This file has the producer's entry points. Publish and Produce marshal each message into an item, and pass the items to the
+// destination, which holds the state of their topic. doc.go shows the rest of the way.
+
 import (
 	"context"
 	"errors"
@@ -16,11 +19,12 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// Config has the settings of kafka.PublisherConfig, with their defaults applied, and the work that depends on package kafka.
+// Config has the settings of kafka.PublisherConfig, with their defaults applied, and the functions that package kafka supplies.
 type Config struct {
 	// Connect returns a client for the broker at address, or for the whole cluster if address is empty.
 	Connect func(address string) (*kgo.Client, error)
-	// Record marshals a message. It returns a record even after an error, whose key is right unless OtherKeys is set.
+	// Record marshals a message. Even after an error it returns a record with a key, so that the failure blocks the right partition.
+	// OtherKeys says that a user's Marshaler chooses the keys, so the key of a failed record may be wrong.
 	Record    func(topic string, msg *message.Message) (*kgo.Record, error)
 	OtherKeys bool
 	// Partition chooses one of n partitions.
@@ -62,7 +66,8 @@ type Producer struct {
 
 var errNilMessage = event.Permanent(fmt.Errorf("%w: the message is nil", event.ErrInvalid))
 
-// errUsedAfterClose names the likely cause. Close cannot tell a router from the owner, so it ends the publisher for all users.
+// errUsedAfterClose is the error for a message that arrives after Close. It names the likely cause: a Watermill router has closed a
+// publisher that other handlers still use.
 var errUsedAfterClose = fmt.Errorf("%w (a router closes a handler's publisher when that handler ends: "+
 	"if handlers share this publisher, give them Publisher.Shared())", ErrClosed)
 
@@ -82,7 +87,8 @@ func New(config Config, logger watermill.LoggerAdapter) (*Producer, error) {
 	return p, nil
 }
 
-// Publish sends the messages as one series, and waits for their results.
+// Publish sends the messages and waits for their results. After a message fails, the call's later messages for the same partition are
+// not sent.
 func (p *Producer) Publish(topic string, messages []*message.Message) error {
 	if len(messages) == 0 {
 		return nil
@@ -121,7 +127,7 @@ func wait(ctx context.Context, result <-chan error) error {
 	}
 }
 
-// Produce queues the messages in the series of their generation.
+// Produce queues the messages, and reports each result to onResult. kafka.Publisher.Produce explains generation.
 func (p *Producer) Produce(ctx context.Context, topic string, generation uint64, messages []*message.Message, onResult func(int, event.Receipt, error)) {
 	if len(messages) == 0 {
 		return
@@ -139,7 +145,7 @@ func (p *Producer) Partitions(ctx context.Context, topic string) (int32, error) 
 		return 0, ErrClosed
 	}
 	d := p.destination(topic)
-	p.sends.begin(d, topic) // a relay waits here before it sends a suspected event
+	p.sends.begin(d, topic) // Health must see this wait too, because a relay may wait here before it sends
 	n, err := d.partitions(ctx)
 	p.sends.end(d, err)
 	return n, err
@@ -233,7 +239,8 @@ func (p *Producer) destination(topic string) *destination {
 	return d
 }
 
-// brokerSender returns the sender for a broker and a tier, and creates it on first use.
+// brokerSender returns the sender for one connection to a broker, and creates it on first use. tier chooses the connection: higher
+// tiers have longer timeouts, for slow partitions (see tierTimeouts).
 func (p *Producer) brokerSender(broker int32, tier int) (*brokerSender, error) {
 	r := route{broker: broker, tier: tier}
 	if tier > 0 {

@@ -1,5 +1,7 @@
 package producer
 
+// This file encodes records in Kafka's wire format for a record batch (magic 2), and computes their sizes beforehand.
+
 import (
 	"bytes"
 	"encoding/binary"
@@ -14,18 +16,19 @@ import (
 
 // item is one message on its way to a partition. The Context of its record can cancel it until it is sent.
 type item struct {
-	index    int // among the messages of its call
+	index    int // its place among the messages of its Publish or Produce call
 	series   series
 	eventID  string
 	record   *kgo.Record
 	body     int   // see bodySize
 	size     int   // see recordSize
-	unkeyed  bool  // it could not be marshaled, and only the Marshaler knows its key
+	unkeyed  bool  // marshaling failed, so its key and its partition are unknown
 	byClock  bool  // its timestamp is the time of this machine
 	err      error // refused before sending; the item is still queued, so that no successor overtakes it
 	onResult func(index int, receipt event.Receipt, err error)
 }
 
+// refuse reports to the caller that the message has failed.
 func (i item) refuse(err error) { i.onResult(i.index, event.Receipt{Partition: -1, Offset: -1}, err) }
 
 // batchOverhead is the size of a batch header in bytes. laterOverhead is the most that a record grows when it is not the first of
@@ -48,7 +51,7 @@ func bodySize(r *kgo.Record) int {
 
 // recordSize is the length of the first record of a batch as Kafka counts it.
 func recordSize(body int) int {
-	size := 1 + 1 + 1 + body                                  // attributes, and no differences
+	size := 1 + 1 + 1 + body                                  // one byte each for attributes, timestamp delta and offset delta
 	return kbin.VarintLen(int32(min(size, maxVarint))) + size //nolint:gosec // bounded
 }
 

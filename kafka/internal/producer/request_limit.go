@@ -1,5 +1,9 @@
 package producer
 
+// This file deals with a broker whose socket.request.max.bytes is below our request size. The broker reports no error for an oversized
+// request: it closes the connection, which looks like a network failure. So after two such failures, the sender halves its requests. If
+// even a single record fails, test requests find out whether its size is the cause.
+
 import (
 	"context"
 	"errors"
@@ -14,23 +18,22 @@ import (
 )
 
 const (
-	// requestOverhead is an upper bound for the bytes of a request that belong to no batch, without the client id. parcelOverhead
-	// is the same for the bytes around each batch, without the topic's name.
+	// requestOverhead is the most that a request's header takes, in bytes and without the client id. parcelOverhead is the most that
+	// each batch adds to a request besides its own bytes and its topic's name.
 	requestOverhead = 32
 	parcelOverhead  = 32
 	// minSuspectBytes is the size below which a closed connection is never blamed on the request.
 	minSuspectBytes = 8 << 10
 	// limitMemory is the time after which a learnt limit doubles. Connections may have been closed for another reason.
 	limitMemory = 30 * time.Second
-	// paddingTag is a tagged field that the protocol does not define. Brokers skip such fields.
+	// paddingTag lets probe make a request of any size. It is a tagged field that Kafka's protocol does not define, so brokers skip it.
 	paddingTag = 9999
 )
 
 // errRequestTooLarge means that the broker closes the connection for any request of this size.
 var errRequestTooLarge = errors.New("the size exceeds the broker's socket.request.max.bytes")
 
-// requestLimit learns how large a request to one broker may be. A broker does not answer a request above its
-// socket.request.max.bytes: it closes the connection.
+// requestLimit is what the sender has learnt about the largest request that one broker accepts.
 type requestLimit struct {
 	mu       sync.Mutex
 	learnt   int       // 0 = no limit is known
@@ -48,6 +51,8 @@ func (l *requestLimit) bytes(configured int) int {
 	return int(min(int64(configured), int64(l.learnt)<<min(time.Since(l.closedAt)/limitMemory, 20)))
 }
 
+// answered records that the broker has answered a request. If it was as large as the one that failed, size was not the cause, and the
+// limit is dropped.
 func (l *requestLimit) answered(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,7 +61,8 @@ func (l *requestLimit) answered(size int) {
 	}
 }
 
-// closed records a request that ended its connection. From the second such request on, it halves the limit and returns true.
+// closed records that the broker closed the connection for a request of this size. If this has also happened shortly before, closed
+// sets the limit to half the size, and returns true.
 func (l *requestLimit) closed(size int) (again bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,9 +80,10 @@ func (c *brokerSender) explain(ctx context.Context, parcels []*parcel, size int,
 		return fmt.Errorf("broker %d: %w", c.route.broker, err)
 	}
 	if first, ok := errors.AsType[*kgo.ErrFirstReadEOF](err); ok {
-		err = first.Unwrap() // its text asks about SASL, but the probe has logged in
+		err = first.Unwrap() // the wrapper's text suggests a failed SASL login, but the probe has just logged in
 	}
-	// A closed connection alone is no verdict on a record. The broker must also close it for another request of that size.
+	// Declare a record too large only with proof: it was sent alone, the broker also closes the connection for a probe of the same
+	// size, and the broker still answers a small probe.
 	if c.limit.closed(size) && len(parcels) == 1 && parcels[0].records == 1 &&
 		isClosed(c.probe(ctx, size)) && c.probe(ctx, 0) == nil {
 		return fmt.Errorf("broker %d closes the connection for a request of %d bytes: %w", c.route.broker, size, errRequestTooLarge)
@@ -102,7 +109,7 @@ func isClosed(err error) bool {
 		errors.Is(err, windowsAborted) || errors.Is(err, windowsReset)
 }
 
-// overhead is the most that a request with one batch for the topic is larger than that batch.
+// overhead returns the most bytes that a request needs in addition to its batch, if it has one batch for this topic.
 func (c *Config) overhead(topic string) int {
 	return requestOverhead + len(c.ClientID) + parcelOverhead + len(topic)
 }

@@ -17,15 +17,17 @@ import (
 // errBehind is the error of a message that would overtake a failed message.
 var errBehind = fmt.Errorf("%w: a message before it on its partition failed", event.ErrNotAttempted)
 
-// sendQueue sends the messages of one partition in order, one chunk at a time. Each chunk is one record batch, which the broker
-// accepts or refuses as a whole. No part of a chunk can therefore overtake another part.
+// sendQueue sends the messages of one partition in order, one chunk at a time. A chunk is the next few waiting messages (items). It
+// becomes one Kafka record batch, which the broker accepts or refuses as a whole. No part of a chunk can therefore overtake another
+// part.
 //
 // kgo.Client.Produce cannot guarantee this. It takes records one by one and may send the first records of a chunk while the rest
 // is still being added. If that batch fails, the rest forms another batch and overtakes it.
 type sendQueue struct {
 	destination *destination
 	partition   int32
-	// Only run's goroutine uses these fields.
+	// Only run's goroutine uses these fields. barrier blocks the messages behind a failed one. identity has the producer id and
+	// sequence number, by which the broker recognises a retry. chunkBytes is the current size limit of a chunk.
 	barrier    barrier
 	identity   identity
 	chunkBytes int
@@ -62,6 +64,7 @@ func (q *sendQueue) close() {
 	q.filled.Signal()
 }
 
+// run is the queue's goroutine. It sends the waiting items until the queue is closed and empty.
 func (q *sendQueue) run(ctx context.Context) {
 	defer q.destination.producer.sending.Done()
 	for {
@@ -79,7 +82,7 @@ func (q *sendQueue) run(ctx context.Context) {
 	}
 }
 
-// send reports a result for every item, in order.
+// send sends the items chunk by chunk, and reports a result for every item, in order.
 func (q *sendQueue) send(ctx context.Context, items []item) {
 	for len(items) > 0 {
 		first := items[0]
@@ -121,7 +124,8 @@ func (q *sendQueue) chunk(ctx context.Context, items []item) int {
 	return len(items)
 }
 
-// sendChunk reports a result for the first items of the chunk, and returns their number.
+// sendChunk sends a chunk and reports the results. If the broker accepts only small requests, it may send just the first items. It
+// returns the number of items that now have a result.
 func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 	sends := &q.destination.producer.sends
 	sends.begin(q, q.destination.topic)
@@ -144,7 +148,7 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 		q.send(ctx, chunk[:half])
 		q.send(ctx, chunk[half:])
 	default:
-		if isTooLarge(err) { // one record was the cause, so the search for it must not leave the chunks tiny
+		if isTooLarge(err) { // a single record was too large, so undo some of the halving that has found it
 			q.chunkBytes = max(q.chunkBytes, chunk[0].size/2)
 		}
 		for _, it := range chunk {
@@ -155,9 +159,9 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 	return n
 }
 
-// append writes the first n items of the chunk as one batch and returns the offset of its first record. It retries until the
-// broker accepts or refuses the batch, or DeliveryTimeout ends. A retry keeps its sequence numbers, so the broker writes the
-// batch once.
+// append writes the chunk, or its beginning, to the partition as one batch. It returns the offset of the first record, and the number n
+// of items that the result applies to. It retries until the broker accepts or refuses the batch, or DeliveryTimeout ends. A retry keeps
+// its sequence numbers, so the broker writes the batch once.
 func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int, err error) {
 	p := q.destination.producer
 	ctx, cancel := context.WithTimeout(ctx, p.config.DeliveryTimeout)
@@ -181,7 +185,7 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 	if len(b.unsure) > 0 {
 		q.identity.abandon()
 	}
-	if isRecordError(err) { // a longer batch contains the same records, so it was not written either
+	if isRecordError(err) { // an earlier, longer try had the same bad record, so it was not written either
 		return 0, b.n, err
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -193,14 +197,15 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 
 // batch is the state of one append.
 //
-// A retry can be shorter than the first try, if the broker closes connections for large requests. The longer batch may have been
-// written all the same. Both start at one sequence number, so the broker writes at most one and calls the other out of sequence.
-// The send queue then repeats the other lengths until the broker recognises one.
+// A retry can be shorter than the first try, if the broker closes connections for large requests. For example, a try with 100 records
+// gets no answer, and the retry has 50. Both start at the same sequence number, so the broker writes at most one of them. If it did
+// write the 100, it refuses the 50 as out of sequence. The queue then sends the 100 again, and the broker acknowledges them as a
+// repeat.
 type batch struct {
 	chunk     []item
 	n         int   // items of the chunk in the next try
-	unsure    []int // lengths that the broker may have, or may still get
-	searching bool  // n is one of unsure and must not shrink
+	unsure    []int // lengths of the earlier tries that the broker may have written, or may still write
+	searching bool  // the next try repeats a length from unsure, so n must not shrink
 	tier      int
 }
 
@@ -241,7 +246,9 @@ func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte
 	return base, err
 }
 
-// prepareRetry changes the length, producer id, tier or leader after a failed try. It returns the results for retry.
+// prepareRetry adapts the next try to the error of the last one, and reports whether to try again. After a sequence error, it chooses
+// another length or a new producer id. After a timeout, it chooses a connection with a longer timeout (see tierTimeouts). If the leader
+// may have changed, it reloads the topic's metadata.
 func (q *sendQueue) prepareRetry(ctx context.Context, b *batch, broker int32, err error) (bool, error) {
 	switch {
 	case isOutOfSequence(err):

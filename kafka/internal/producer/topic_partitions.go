@@ -1,5 +1,11 @@
 package producer
 
+// This file assigns the messages of a topic to partitions, and keeps the topic's metadata up to date. Begin with submit.
+//
+// Two rules protect the order of a key. First, a new partition count moves keys to other partitions, so it is used only after
+// Config.CheckPartitions, if set, has confirmed it. Second, when a message fails, the barrier blocks the rest of its series: the later
+// messages of the same Publish call, or of the same generation of Produce calls (block_after_refusal.go).
+
 import (
 	"context"
 	"errors"
@@ -21,7 +27,7 @@ import (
 type destination struct {
 	producer *Producer
 	topic    string
-	loading  chan struct{} // a token: one metadata request at a time
+	loading  chan struct{} // a lock that allows one metadata request at a time
 
 	mu         sync.Mutex
 	id         [16]byte
@@ -37,10 +43,12 @@ type destination struct {
 	barrier   barrier
 	queues    map[int32]*sendQueue
 
-	placedOver int32  // the count with which a relay's messages were last placed
-	placedIn   series // their series
+	placedOver int32  // the partition count that was used for the latest messages of Produce
+	placedIn   series // the series of those messages
 }
 
+// submit puts the items into the send queues of their partitions. If the partition count is not known yet, the items wait while a
+// goroutine asks for it. submit itself never waits for a broker.
 func (d *destination) submit(items []item) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -72,7 +80,7 @@ func (d *destination) resolve(ctx context.Context) {
 		_, err := d.partitions(ctx)
 		d.producer.sends.end(d, err)
 		d.mu.Lock()
-		if err == nil && d.count == 0 { // withdrawn since the answer
+		if err == nil && d.count == 0 { // the count was reset meanwhile, so ask again
 			d.mu.Unlock()
 			continue
 		}
@@ -99,8 +107,8 @@ func (d *destination) resolve(ctx context.Context) {
 	}
 }
 
-// refusals returns an error for each message and blocks its series. Otherwise later messages would overtake it once the topic is
-// found.
+// refusals returns the error for each waiting message after the topic's lookup has failed. It also blocks each message's series.
+// Otherwise later messages would overtake the failed ones once the topic is found.
 func (d *destination) refusals(items []item, err error) []error {
 	errs := make([]error, len(items))
 	for i, it := range items {
@@ -133,7 +141,7 @@ func (d *destination) refresh(ctx context.Context) {
 func (d *destination) place(items []item) {
 	if last := items[len(items)-1].series; last.call == 0 && d.producer.config.CheckPartitions != nil {
 		if d.placedOver != 0 && d.placedOver != d.count {
-			d.barrier.fail(d.placedIn) // a key's earlier message may still wait, or fail, in another partition's queue
+			d.barrier.fail(d.placedIn) // the count has changed, and a key's earlier message may still wait, or fail, in its old partition
 		}
 		d.placedOver, d.placedIn = d.count, last
 	}
@@ -142,7 +150,7 @@ func (d *destination) place(items []item) {
 		if d.barrier.refuses(it.series) && it.err == nil {
 			it.err = errBehind
 		}
-		if it.unkeyed { // its successors may be in any send queue
+		if it.unkeyed { // it has failed and its partition is unknown, so block its series in all partitions
 			d.barrier.fail(it.series)
 		}
 		n := d.producer.config.Partition(it.record, it.eventID, int(d.count))
@@ -236,7 +244,8 @@ func (d *destination) forgetLeader(partition int32) {
 	}
 }
 
-// firstTier returns the tier in which a batch for the broker starts. Partitions of one topic tend to share their followers.
+// firstTier chooses the connection on which a batch for the broker is tried first (see tierTimeouts). After a recent timeout, the whole
+// topic skips the fastest connection, because its partitions probably share the slow replica.
 func (d *destination) firstTier(broker int32) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -286,6 +295,7 @@ func (d *destination) metadata(ctx context.Context) (answer kmsg.MetadataRespons
 	return answer, err
 }
 
+// ask requests the topic's metadata once. again says whether a retry can help.
 func (d *destination) ask(ctx context.Context) (answer kmsg.MetadataResponseTopic, again bool, err error) {
 	if err := event.ValidateTopic(d.topic); err != nil {
 		return answer, false, event.Permanent(err)
@@ -310,6 +320,7 @@ func (d *destination) ask(ctx context.Context) (answer kmsg.MetadataResponseTopi
 	}
 }
 
+// adopt stores the leaders from a metadata answer. If the partition count is new, CheckPartitions must confirm it.
 func (d *destination) adopt(answer kmsg.MetadataResponseTopic) error {
 	leaders := make([]int32, len(answer.Partitions))
 	for _, partition := range answer.Partitions {

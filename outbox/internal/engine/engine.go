@@ -8,7 +8,14 @@ import (
 	"time"
 )
 
-// Engine decides what a relay reads, sends, settles, parks and stores. Only one goroutine may use it.
+// Engine keeps track of the events that a relay has in memory, and decides what the relay does next. It does no I/O. Only one goroutine
+// may use it.
+//
+// An event that was read is counted (admit), queued for its topic (place), sent in a batch (NextBatch), and removed once its result is
+// stored (forget). An event that cannot be sent now is parked instead: stored in the database as waiting.
+//
+// A shard is a part of the outbox, and its stored frontier is where the next owner starts to read. Each read leaves a mark, which
+// counts its unfinished events. The stored frontier passes a mark only when this count is zero. doc.go defines the other terms.
 type Engine struct {
 	config Config
 
@@ -23,7 +30,7 @@ type Engine struct {
 	loading  Room
 	sweeping Room
 	seq      uint64
-	inFlight int // batches
+	inFlight int // batches that are being sent
 	acks     uint64
 	Acked    []*Item
 	settling []*Item          // their receipts are being written
@@ -31,10 +38,10 @@ type Engine struct {
 	drain    *drain
 	limit    int   // events still to be read; -1 = no limit
 	Window   int64 // how many positions a read may cover when it skips events
-	storeNow bool  // a shard has been cleared
-	suspects int   // least number of events that a guard sends one by one
+	storeNow bool  // store the frontiers at once: a shard is no longer suspected of crashing relays
+	suspects int   // least number of events to send one by one after crashes: see Adopt
 
-	partitions map[string]int32 // confirmed numbers, by topic
+	partitions map[string]int32 // the confirmed number of partitions of each topic
 
 	parking
 	holding
@@ -60,8 +67,8 @@ type Room struct {
 
 const never = 24 * time.Hour // much longer than a limited run
 
-// New returns an engine without shards. It reads at most limit events and tries each once. A limit of -1 means a relay that keeps
-// running.
+// New returns an engine without shards. Pass a limit of -1 for a relay that keeps running. Any other limit is for RunOnce: the engine
+// then reads at most limit events, and tries each once.
 func New(config Config, limit int) *Engine {
 	if limit >= 0 { // each event is tried once
 		config.MinBackoff, config.MaxBackoff = never, never
@@ -72,7 +79,8 @@ func New(config Config, limit int) *Engine {
 	}
 }
 
-// Adopt starts reading a shard from its stored frontier.
+// Adopt starts reading a shard from its stored frontier. If the shard has changed owners repeatedly without progress, one of its events
+// may be crashing the relays. The shard then gets a guard, which sends events one at a time to find the culprit.
 func (e *Engine) Adopt(c Claimed) {
 	if old := e.Shards[c.Shard]; old != nil {
 		e.Lose(old)
@@ -172,6 +180,7 @@ func (e *Engine) admit(s *Shard, m *mark, i *Item) {
 	e.count(i, 1)
 }
 
+// count adds an event (n = 1) to the memory use of the engine, its shard and its topic, or subtracts it (n = -1).
 func (e *Engine) count(i *Item, n int) {
 	bytes := int64(n) * i.Size
 	q := e.queue(i.Destination())
@@ -193,7 +202,8 @@ func (e *Engine) uncount(i *Item) {
 	}
 }
 
-// forget removes an event from memory and lets the frontier pass it. The event must have a receipt, a parked row or a lane.
+// forget removes an event from memory and lets the frontier pass it. The database must already know that the event is sent or parked,
+// or have a separate frontier for its topic (a lane). Otherwise the event would be skipped.
 func (e *Engine) forget(i *Item) {
 	e.uncount(i)
 	delete(e.swept, i.Place())
@@ -226,7 +236,8 @@ func (e *Engine) loadRoom() Room {
 	return r
 }
 
-// place decides where an event waits: parked until it is due, parked behind its key, or queued for its topic's next batch.
+// place decides where an event waits. Usually it joins the queue for its topic's next batch. It is parked instead if it is not due yet,
+// or if an earlier event of its key is parked.
 func (e *Engine) place(i *Item) {
 	if e.dropDiscarded(i) {
 		return
@@ -246,14 +257,15 @@ func (e *Engine) place(i *Item) {
 		}
 	}
 	q := e.queue(i.Destination())
-	if q.isHeld() { // its row, its lane or the next sweep brings it again
+	if q.isHeld() { // the topic takes no events now; this one is read from the database again later
 		e.putBack(i)
 		return
 	}
 	q.ready = append(q.ready, i)
 }
 
-// NextBatch takes the next batch to send, or nil.
+// NextBatch returns the next batch to send, or nil if no topic is ready. The topics take turns. While a shard has a guard, only one
+// event is sent at a time.
 func (e *Engine) NextBatch(now time.Time) *Batch {
 	size := e.config.BatchSize
 	guarded := e.guarded(now)
@@ -270,7 +282,8 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			e.sendCanaryFirst(q)
 		}
 		if guarded && !q.waits(now) && q.ready[0].crashesRelays() {
-			// A released follower does not pass through place. A refusal also parks the events behind it.
+			// place makes the same check, but does not see an event that has waited behind a parked one. Treat the event as refused by
+			// the broker, which also parks the later events of its key.
 			q.ready[0].refused = errCrashes
 			e.parkRefused(q)
 			continue
@@ -286,7 +299,7 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			Topic: q.topic, Generation: q.generation, Number: q.nextBatch, turns: q.turns, heard: &q.heard, Partitions: e.partitions[q.topic],
 			Items: items, Verdicts: make([]verdict, len(items)),
 			Alone:   guarded,
-			Suspect: guarded && items[0].Shard.guard != nil && items[0].Attempts == 0, // this relay has survived an earlier attempt
+			Suspect: guarded && items[0].Shard.guard != nil && items[0].Attempts == 0, // an event whose earlier attempt did not crash this relay is no suspect
 		}
 		q.nextBatch++
 		if q.stuckSince.IsZero() {
@@ -334,8 +347,8 @@ func (e *Engine) unpaused(q *topicQueue, n int) int {
 	return e.unpaused(q, n)
 }
 
-// Unanswered returns the topic whose events in flight have waited longest for any verdict, and that time. The time is 0 if nothing
-// is in flight.
+// Unanswered returns the topic that has waited longest for any answer from the publisher, and how long it has waited. The duration is 0
+// if nothing is being sent.
 func (e *Engine) Unanswered(now time.Time) (topic string, longest time.Duration) {
 	for _, q := range e.order {
 		if q.inFlight == 0 {
@@ -348,7 +361,7 @@ func (e *Engine) Unanswered(now time.Time) (topic string, longest time.Duration)
 	return topic, longest
 }
 
-// SendsFail reports whether a topic with events in memory waits after a failure, or is held or being probed.
+// SendsFail reports whether events in memory wait because a send to their topic has failed, or because the topic takes no events.
 func (e *Engine) SendsFail() bool {
 	return slices.ContainsFunc(e.order, func(q *topicQueue) bool { return q.rows > 0 && (q.failures > 0 || q.hold != nil) })
 }

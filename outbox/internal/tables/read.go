@@ -1,5 +1,15 @@
 package tables
 
+// This file reads the next events from the outbox for a relay. Begin with Reader.Plan.
+//
+// Each event has a number, its position, but transactions do not commit in the order of positions. So the relay remembers a frontier:
+// the highest position that it has read, and the PostgreSQL snapshot of that read. The next read returns the new events above this
+// position, and the late events: those at or below it that had not committed in the snapshot. For example, if 7 commits after 8 was
+// read, 7 is late.
+//
+// A lane is a part of the outbox with its own frontier: a shard, or one topic of a shard that has fallen behind. The anchor identifies
+// the running database, and changes with a restart or a failover.
+
 import (
 	"context"
 	"database/sql"
@@ -26,18 +36,18 @@ var (
 	recordsSQL string
 )
 
-// rangeLimit is how many rows a read searches for late events, in each transaction and in the range of transactions younger than
-// the frontier. Beyond it, late events are drained in pages. It keeps the estimated cost, and so the plan, independent of the
-// table's size.
+// rangeLimit bounds the search for late events in an ordinary read. It is the number of rows that are examined for each transaction
+// that was open in the frontier's snapshot, and for all younger transactions together. If there are more, read_late.sql reads them page
+// by page. A fixed limit keeps PostgreSQL's query plan the same, however large the table is.
 const rangeLimit = 200
 
 // lateWindow is how many positions a page of late events examines.
 const lateWindow = 2 * engine.LateLimit
 
-// Reader reads the outbox for one session. It returns only events that the synchronous standby has, if there is one.
+// Reader reads the outbox for one session of a relay. It returns only events that the synchronous standby has, if there is one.
 type Reader struct {
 	db          *sql.DB
-	direct      *Direct // nil = none
+	direct      *Direct // the relay's own connection, which is faster than the pool; may be nil
 	query, late string
 	large       string
 	recent      string
@@ -55,8 +65,8 @@ func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 		awaitStandby: requireAnchor(schema, anchor) + postgres.AwaitStandby(schema)}
 }
 
-// Plan returns a function that runs the read. It copies the lanes' state first, so the engine may change them while the read
-// runs.
+// Plan returns a function that runs the read that the engine has planned: an ordinary read or, if p has a DrainSnapshot, a page of late
+// events. Plan copies the lanes' frontiers first, so the engine may change them while the read runs.
 func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadResult, error) {
 	n := len(p.Lanes)
 	shards, positions, groups, wanted := make([]int64, n), make([]int64, n), make([]int64, n), make([]int64, n)
@@ -77,7 +87,7 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 	}
 	query, args := r.query, []any{pq.Array(shards), pq.Array(positions), pq.Array(groups), pq.Array(snapshots)}
 	if p.DrainSnapshot == "" {
-		each := func(rows int) int64 { return p.MaxBytes / 2 / int64(max(rows, 1)) } // new and late ones share the room
+		each := func(rows int) int64 { return p.MaxBytes / 2 / int64(max(rows, 1)) } // bytes for one event; new and late events get half each
 		args = append(args, pq.Array(wanted), pq.Array(p.Upto), each(p.Rows), p.MaxLate, rangeLimit,
 			pq.Array(topics), pq.Array(excluded), pq.Array(highest), each(p.MaxLate))
 	} else {
@@ -92,7 +102,8 @@ func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadRe
 	}
 }
 
-// complete drops the events that do not fit into memory, fetches the large ones among the others, and waits for the standby.
+// complete finishes a read. It drops the events beyond maxBytes, and fetches the content of the large events that remain. It then waits
+// until a synchronous standby has the events, so that the relay sends nothing that a failover could undo.
 func (r Reader) complete(ctx context.Context, a answer, maxBytes int64) (engine.ReadResult, error) {
 	res := a.ReadResult
 	if len(res.Items) > 0 {
@@ -137,12 +148,14 @@ func (r Reader) readLarge(ctx context.Context, items []*engine.Item) error {
 // answer is what one statement has returned.
 type answer struct {
 	engine.ReadResult
-	shards []int16 // to which the Claims belong; nil if they are in the order of the lanes
+	shards []int16 // the shard of each entry in Claims; nil if Claims has one entry for each lane
 	passed int     // rows without an event
 
 	hasStandby bool
 }
 
+// ask runs a read on the relay's own connection, or on the pool if the own connection is missing or fails. expected is the likely
+// number of events.
 func (r Reader) ask(ctx context.Context, query string, args []any, expected int) (answer, error) {
 	if res, ok := r.askDirect(ctx, query, args, expected); ok {
 		return res, nil
@@ -150,7 +163,7 @@ func (r Reader) ask(ctx context.Context, query string, args []any, expected int)
 	return r.askPool(ctx, query, args, expected)
 }
 
-// askDirect returns false if the caller should use the pool.
+// askDirect runs a read on the relay's own connection. It returns false if the caller should use the pool instead.
 func (r Reader) askDirect(ctx context.Context, query string, args []any, expected int) (answer, bool) {
 	rows, ok := r.direct.query(ctx, query, args) //nolint:rowserrcheck // scan checks it
 	if !ok {
@@ -182,6 +195,7 @@ func (r Reader) askPool(ctx context.Context, query string, args []any, expected 
 	return res, err
 }
 
+// scan decodes the rows of a read. Each has two columns, which may be null: head describes the whole read, and raw is one event.
 func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 	defer rows.Close()
 	res := answer{ReadResult: engine.ReadResult{Items: make([]*engine.Item, 0, min(expected, 4096))}}
@@ -218,7 +232,8 @@ func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 
 const namedFields = 4 // fields in the placeholder of a large event
 
-// readItem decodes an event. The placeholder of a large event has an empty EventID.
+// readItem decodes an event. For a large event, the row is only a placeholder, and the item's EventID stays empty until readLarge. The
+// row's first field is the number of its lane, counted from 1, and negative for a late event.
 func readItem(raw []byte) (i *engine.Item, err error) {
 	row, err := stored.ReadWire(raw)
 	if err != nil {

@@ -1,5 +1,11 @@
 package tables
 
+// This file stores a relay's progress. A receipt records that the broker has acknowledged an event. A frontier records how far a shard,
+// a part of the outbox, is finished, so that its next owner can continue there.
+//
+// A relay may have lost a shard without knowing it. So each write carries the relay's token, which proves that it owns the shard, and
+// the anchor, which identifies the running database. After a takeover, a restart or a failover, the write changes nothing.
+
 import (
 	"context"
 	"database/sql"
@@ -25,14 +31,14 @@ var (
 	releaseSQL string
 )
 
-// settleWaitSQL waits for receipts that a statement is still writing after its connection was lost, so that settle_each.sql sees them.
-// Every writer of receipts holds the key share lock that this statement conflicts with.
+// settleWaitSQL waits until all running writes of receipts for these shards have ended. A write can still run on the server after its
+// connection was lost. Every such write holds a key share lock on the shard's row, which FOR UPDATE must wait for.
 const settleWaitSQL = `select 1 from {{schema}}.outbox_shard where shard = any($1::smallint[]) order by shard for update`
 
-// ProgressStore writes receipts and frontiers. The owner's tokens fence every write.
+// ProgressStore writes receipts and frontiers.
 type ProgressStore struct {
 	db                 *sql.DB
-	direct             *Direct // nil = none
+	direct             *Direct // the relay's own connection, with prepared statements; may be nil
 	settle, settleEach string
 	settleWait         string
 	storeFrontiers     string
@@ -49,11 +55,16 @@ func NewProgressStore(db *sql.DB, own *Direct, schema, anchor string) ProgressSt
 	}
 }
 
-// directReceipts is the most receipts that the direct connection writes. More would keep the next read waiting, and are worth a plan.
+// directReceipts is the most receipts that are written on the relay's own connection. A larger write goes to the pool: it would delay
+// the next read on the own connection, and the time for planning it matters less.
 const directReceipts = 500
 
-// Receipts writes the receipts of acknowledged events. Either all events have a parked row, or none has. It returns the shards
-// that the relay still owns, and writes nothing in the others.
+// Receipts writes the receipts of acknowledged events. It returns the shards that the relay still owns, and writes nothing in the
+// others.
+//
+// Usually one fast statement, settle.sql, writes them all. The slower settle_each.sql checks each event. It is used for doubtful
+// events, which may have a receipt already, and in shards where the fast statement wrote nothing. It is also used for parked events,
+// which were set aside earlier and have a row in outbox_parked. Do not mix parked and other events in one call.
 func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
 	if slices.ContainsFunc(items, func(i *engine.Item) bool { return i.Parked != nil || i.Doubtful }) {
 		return s.again(ctx, items, func(i *engine.Item) bool { return i.Doubtful })
@@ -97,7 +108,8 @@ func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine
 	return mine, err
 }
 
-// bucketBits turns a position into its bucket of receipts. It must match "position >> 10" in SQL.
+// Receipts are stored in groups. One row has receipts from one bucket, a range of 1,024 positions in the outbox. Shifting a position by
+// bucketBits gives its bucket. It must match "position >> 10" in SQL.
 const bucketBits = 10
 
 // receiptRow collects the receipts of one shard and bucket.
@@ -153,9 +165,10 @@ func (s ProgressStore) settleArgs(items []*engine.Item) []any {
 		pq.Array(attempts), pq.Array(highest), pq.Array(ids))
 }
 
-// again writes the receipts that do not exist yet. First it waits until an earlier write of the doubtful events, whose answer was
-// lost, has ended. Otherwise its receipts would be invisible and written twice. A pooler can still deliver the earlier write after
-// its retry, so a query that counts receipts must count distinct positions.
+// again writes the receipts that do not exist yet. An event is doubtful if an earlier write of its receipt got no answer. That write
+// may still be running, so again waits for it first. Otherwise it would not see those receipts, and would write them twice.
+//
+// A pooler can still deliver the earlier write after this one. So a query that counts receipts must count distinct positions.
 func (s ProgressStore) again(ctx context.Context, items []*engine.Item, doubtful func(*engine.Item) bool) (mine map[int16]bool, err error) {
 	var shards []int64
 	for _, i := range items {
@@ -229,12 +242,12 @@ func shardSet(ctx context.Context, db *sql.DB, query string, args ...any) (map[i
 	return set, err
 }
 
-// Store writes the settled frontiers, where the next owner resumes.
+// Store writes the shards' frontiers.
 func (s ProgressStore) Store(ctx context.Context, shards []engine.TokenFrontier) error {
 	return s.exec(ctx, s.direct, "store how far the shards are read", s.storeFrontiers, shards)
 }
 
-// Release gives shards back.
+// Release gives up the ownership of the shards, so that another relay can claim them.
 func (s ProgressStore) Release(ctx context.Context, shards []engine.TokenFrontier) error {
 	return s.exec(ctx, nil, "release shards", s.releaseShards, shards)
 }
