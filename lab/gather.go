@@ -31,11 +31,12 @@ var (
 
 const outboxSQL = `select event_id from {{schema}}.outbox where topic = any($1::text[]) order by position`
 
-// Gather reads a whole history: first Millrace's tables, then the topics, then the journal. With this order you can judge the
-// history at any time. Set Running on the result if events are still being processed.
+// Gather collects the evidence of a test run, so that Judge can check it for lost, doubled and reordered events. It reads Millrace's
+// tables first, then the topics, and then the journal, which is the test's own record of what it wrote and handled. Because of this
+// order, you can call Gather while events are still being processed. Set Running on the result in this case.
 //
-// Millrace's tables supply only the statements to check: the outbox rows, receipts, quarantined events, dead letters and
-// unfinished work.
+// Millrace's tables are not trusted as evidence. They supply only the claims to check: the outbox rows, receipts, quarantined events,
+// dead letters and unfinished work.
 func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConfig) (History, error) {
 	if err := config.Validate(); err != nil {
 		return History{}, wrap("gather", err)

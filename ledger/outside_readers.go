@@ -261,10 +261,11 @@ type outsideEvent struct {
 	States  map[string]string `json:"states"` // by reader: first those of the previous run, then those of this one
 }
 
-// hear returns $1 to $12 of classify.sql, with what the witnesses say about a page of events. The page is the start of a statement that
-// classify.sql continues, and args are its parameters from $13 on.
-func (r *run) hear(ctx context.Context, read reader, page string, args ...any) ([]any, error) {
-	heard, err := r.hearWitnesses(ctx, read, page, args)
+// queryOutsideReaders asks the witnesses what the readers of other services have done with a page of events. It returns $1 to $12 of
+// classify.sql, which include the answers. page is the start of a statement that classify.sql continues, and args are its parameters
+// from $13 on.
+func (r *run) queryOutsideReaders(ctx context.Context, read reader, page string, args ...any) ([]any, error) {
+	heard, err := r.queryWitnesses(ctx, read, page, args)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +276,7 @@ func (r *run) hear(ctx context.Context, read reader, page string, args ...any) (
 	return r.classifyArguments(heard, excused)
 }
 
-func (r *run) hearWitnesses(ctx context.Context, read reader, page string, args []any) ([]outsideEvent, error) {
+func (r *run) queryWitnesses(ctx context.Context, read reader, page string, args []any) ([]outsideEvent, error) {
 	readers := slices.DeleteFunc(slices.Clone(r.plan.Proof.Readers), func(t topicReader) bool { return t.Witness == "" })
 	nothingHeard, err := r.classifyArguments(nil, nil)
 	if err != nil || len(readers) == 0 {

@@ -347,7 +347,7 @@ func (r *run) readFates(ctx context.Context, read reader, operations []Operation
 		horizon = &r.plan.Base.Horizon
 	}
 	keys := []any{pq.Array(types), pq.Array(ids), pq.Array(versions)}
-	heard, err := r.hear(ctx, read, operationSQL, keys...)
+	heard, err := r.queryOutsideReaders(ctx, read, operationSQL, keys...)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,13 @@
 package ledger
 
+// A reconciliation, or run, consists of steps called passes. This file has the five passes that go through Millrace's own tables:
+// passEvent, passReceipt, passInbox, passVersion and passCount. Each reads its table page by page, and returns counts and findings. A
+// finding is a difference that a person should look at, such as a sent event that its topic lacks.
+//
+// An incremental run builds on an earlier run, its base. Events that the base has checked completely are "proven", and only their
+// totals are kept, in tallies. The run reads the rows that are new or still open. It also checks a small part of the proven rows again,
+// the "slice", which is a different part in each run.
+
 import (
 	"context"
 	_ "embed"
@@ -32,34 +40,38 @@ var (
 	countSQL string
 )
 
-// classified is a page of events. Its counts of states leave out the settled events, which are in the tallies.
+// classified is the result of event_counts.sql for one page of the outbox. Events that need no further check are counted only in the
+// tallies, not in the counts of states.
 type classified struct {
 	counts
 	staged
 	Missing []missingEvent `json:"missing"`
-	Unseen  []missingEvent `json:"unseen"` // proven events of the slice whose records the run has not read
+	Unseen  []missingEvent `json:"unseen"` // events of the slice whose Kafka records this run has not read
 	Lost    []Finding      `json:"lost"`
 
 	NotReceived []Finding `json:"not_received"`
 }
 
+// missingEvent is a sent event whose Kafka record the run has not found so far.
 type missingEvent struct {
 	Finding
 	New bool `json:"new"` // its record may lie below the offsets that the run has read
 }
 
-// passEvent finds the state of each event.
+// passEvent finds out how far each event of the outbox has got: whether it was sent, is in its topic, and was handled by each consumer.
 func (r *run) passEvent(ctx context.Context) error {
 	return r.walkScope(ctx, PassEvent, "", paging{pageEventsSQL, 2 * r.config.PageSize, true}, r.classify)
 }
 
+// classify does the work of passEvent for one page. If a sent event seems to be missing from its topic, its record may lie before the
+// offsets that this run has read. So classify reads those earlier records before it reports the event.
 func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	if g.empty { // planning this statement is most of the cost of a small run
 		return page{}, nil
 	}
 	o := r.plan.Proof.Objective
 	classifier := r.classifier(r.evidenceDB())
-	heard, err := r.hear(ctx, classifier, eventSQL, g.arguments(nil, r.eventsSince)...)
+	heard, err := r.queryOutsideReaders(ctx, classifier, eventSQL, g.arguments(nil, r.eventsSince)...)
 	if err != nil {
 		return page{}, err
 	}
@@ -89,7 +101,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	// A proven event keeps its state when its record is found again. So an intact slice costs no second classification.
+	// Classify the page again if the earlier records can change the result. They cannot if they only confirm all events of the slice,
+	// because these events already count as found.
 	unseen = slices.DeleteFunc(unseen, read.has)
 	if slices.ContainsFunc(missing, read.has) || len(read) > 0 && len(unseen) > 0 {
 		return r.classify(ctx, g)
@@ -103,7 +116,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	return found, nil
 }
 
-// covered are the aggregate types whose operations the sources list.
+// covered returns the aggregate types for which the user has configured a Source. Their business operations are counted from the
+// Source, not from the outbox.
 func (r *run) covered() []string {
 	types := []string{}
 	for _, s := range r.config.Sources {
@@ -130,17 +144,18 @@ func (r *run) check(ctx context.Context, statement string, g ranges, args ...any
 	return found, err
 }
 
-// lightPages is how many pages the passes take at once that read only a little of each row.
+// lightPages multiplies the page size for the passes that read only a little of each row.
 const lightPages = 8
 
-// passReceipt finds receipts without an event.
+// passReceipt finds receipts, the records of successful sends, whose event is not in the outbox.
 func (r *run) passReceipt(ctx context.Context) error {
 	return r.walkScope(ctx, PassReceipt, "", paging{pageReceiptsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, receiptSQL, g)
 	})
 }
 
-// inboxPlace is a place in the inbox. Each of the statements that read a page uses some of its fields.
+// inboxPlace is the last row of a page of the inbox, after which the next page begins. Each statement uses only the fields that it
+// sorts by.
 type inboxPlace struct {
 	Consumer string  `json:"consumer,omitempty"`
 	EventID  string  `json:"event_id,omitempty"`
@@ -149,18 +164,19 @@ type inboxPlace struct {
 	Subject  string  `json:"subject,omitempty"`
 }
 
-// inboxPlaces is the progress of the inbox pass. With a base it reads the new rows, the flagged ones, and then a slice of all rows.
+// inboxPlaces is the progress of passInbox. A full run reads all rows (All). An incremental run reads the rows written since its base
+// (New), then the rows about which the base had findings (Flagged), and then its slice of All.
 type inboxPlaces struct {
 	New     *inboxPlace `json:"new"` // nil = done
 	Flagged *inboxPlace `json:"flagged"`
 	All     inboxPlace  `json:"all"`
-	Read    int64       `json:"read"` // of all rows
+	Read    int64       `json:"read"` // how many rows of All were read
 }
 
-// inboxSlice is how many inbox rows a run with a base reads again.
+// inboxSlice returns how many old inbox rows an incremental run checks again.
 func (r *run) inboxSlice() int64 { return r.plan.SliceSize * int64(max(len(r.plan.Consumers), 1)) }
 
-// passInbox looks for effects without event.
+// passInbox finds inbox rows whose event is not in the outbox: a consumer has handled an event for which there is no record of writing.
 func (r *run) passInbox(ctx context.Context) error {
 	base, size := r.plan.Base, r.config.PageSize
 	return walk(ctx, r, PassInbox, "", func(ctx context.Context, at *inboxPlaces) (found page, err error) {
@@ -190,6 +206,7 @@ func (r *run) passInbox(ctx context.Context) error {
 	})
 }
 
+// inboxPage checks one page of the inbox, and returns where it ends. rows is the start of the statement, which selects the page.
 func (r *run) inboxPage(ctx context.Context, rows string, args ...any) (page, *inboxPlace, error) {
 	var found struct {
 		counts
@@ -203,14 +220,14 @@ func (r *run) inboxPage(ctx context.Context, rows string, args ...any) (page, *i
 // gapFindings limits the findings for one gap in versions. The detail of each finding names the whole gap.
 const gapFindings = 1000
 
-// passVersion looks for versions that are missing between others of their aggregate.
+// passVersion finds gaps in the versions of an aggregate, such as an order that has the events 1, 2 and 4.
 func (r *run) passVersion(ctx context.Context) error {
 	return r.walkScope(ctx, PassVersion, "", paging{pageEventsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, versionSQL, g, r.since, gapFindings)
 	})
 }
 
-// countPages is how many pages are counted at once.
+// countPages multiplies the page size for passCount.
 const countPages = 10
 
 // passCount counts the events and operations of the outbox independently, as a check on the event pass.

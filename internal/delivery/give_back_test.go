@@ -1,5 +1,12 @@
 package delivery_test
 
+// These tests check that a delivery gives back what it holds, at the right moment. It can hold three things:
+//   - A permit, which limits how many handlers run at once. Permits is a channel, and is empty when no permit is taken.
+//   - A lease in inbox_call, which keeps other processes from making the same call to another system.
+//   - A crash note in inbox_suspect, which blames the event if its process dies.
+//
+// A scene is a consumer on a real database, without router or broker. Its handler or call returns s.err.
+
 import (
 	"testing"
 	"time"
@@ -14,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
+// The message is acked although its attempts fail, because the failed event is stored in the inbox.
 func TestAFailedAttemptGivesItsPermitBack(t *testing.T) {
 	t.Parallel()
 	for name, calls := range map[string]*delivery.CallConfig{"handler": nil, "call": {Running: new(external.Running)}} {
@@ -27,7 +35,8 @@ func TestAFailedAttemptGivesItsPermitBack(t *testing.T) {
 	}
 }
 
-// Between an earlier release and the event's row, another delivery could repeat the call at once.
+// After a failed call, the event is parked in the inbox for a later try. If the lease ended before that, another delivery could repeat
+// the call at once. A trigger records whether the lease is still held when the parked row is inserted.
 func TestAFailedCallKeepsItsLeaseUntilItsEventIsParked(t *testing.T) {
 	t.Parallel()
 	const leasedSQL = "select exists (select from millrace.inbox_call where holder is not null)"
@@ -43,7 +52,8 @@ func TestAFailedCallKeepsItsLeaseUntilItsEventIsParked(t *testing.T) {
 	require.False(t, testkit.Scan[bool](t, s.db, leasedSQL))
 }
 
-// With its note, an event that only waits would be blamed for a crash.
+// An event that waits for a rate limit runs no handler. So it must not use up a permit, or be blamed if the process crashes meanwhile.
+// The test makes the event wait by locking the rate limit's table.
 func TestADeliveryThatWaitsHasNoPermitAndNoCrashNote(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)

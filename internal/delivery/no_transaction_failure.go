@@ -57,7 +57,7 @@ func (t *NoTransaction) wasSetAside(d *Delivery) bool {
 	return class == ClassSetAside
 }
 
-// isSetAside reports whether the event becomes a dead letter by an operator's order. n may be nil.
+// isSetAside reports whether the event becomes a dead letter at an operator's request. n may be nil.
 func (n *noTxDelivery) isSetAside() bool { return n != nil && n.setAside }
 
 // advice returns the log's error for an event that the router keeps nacking.

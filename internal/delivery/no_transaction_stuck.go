@@ -3,7 +3,8 @@ package delivery
 // An event that is nacked in its place, or whose handler does not return, has no inbox row that an operator could find. So its subscription
 // keeps a note in inbox_stuck. One statement renews all its notes, and returns those that an operator has set aside.
 //
-// A note and its order decide only whether a failure is the last one. The dead letter is stored before the ack, like any other.
+// After an operator's request to set an event aside, the event's next failure makes it a dead letter. The note and the request have no
+// other effect on the delivery. The dead letter is stored before the ack, like any other.
 
 import (
 	"context"
@@ -126,7 +127,7 @@ func (m *memory) stuck(now time.Time) (notes map[string]*stuckNote, long []logke
 		var note *stuckNote
 		switch {
 		case memo.taken == nil && now.Sub(memo.left) > maxRedelivery:
-			*r = runs{} // an order must not outlive its note
+			*r = runs{} // a request to set the event aside must not outlive its note
 		case !r.firstNack.IsZero() && now.Sub(r.firstNack) >= stuckPause:
 			note = memo.note("nacked", now.Sub(r.firstNack))
 		case runsLong:
@@ -201,10 +202,10 @@ func (w *stuckWatch) look(ctx context.Context, now time.Time) {
 	}
 }
 
-// renew writes the notes, and passes the operators' orders on to the events' next failures.
+// renew writes the notes, and marks each event that an operator has asked to set aside, so that its next failure makes a dead letter.
 func (w *stuckWatch) renew(ctx context.Context, notes map[string]*stuckNote) error {
 	list := slices.Collect(maps.Values(notes))
-	ordered, err := w.write(ctx, list)
+	requested, err := w.write(ctx, list)
 	if postgres.Unencodable(err) {
 		for _, n := range list {
 			for _, text := range []*string{&n.SentID, &n.UUID, &n.LastError} {
@@ -213,12 +214,12 @@ func (w *stuckWatch) renew(ctx context.Context, notes map[string]*stuckNote) err
 				}
 			}
 		}
-		ordered, err = w.write(ctx, list)
+		requested, err = w.write(ctx, list)
 	}
 	w.memory.mu.Lock()
 	defer w.memory.mu.Unlock()
 	for id, note := range notes {
-		note.of.runs.setAside = note.of.runs.setAside || slices.Contains(ordered, id)
+		note.of.runs.setAside = note.of.runs.setAside || slices.Contains(requested, id)
 	}
 	return err
 }
@@ -229,7 +230,7 @@ func (w *stuckWatch) clear(ctx context.Context) {
 	}
 }
 
-func (w *stuckWatch) write(ctx context.Context, notes []*stuckNote) (ordered []string, err error) {
+func (w *stuckWatch) write(ctx context.Context, notes []*stuckNote) (requested []string, err error) {
 	document, err := json.Marshal(notes)
 	if err != nil {
 		return nil, err

@@ -131,7 +131,7 @@ func (b *Broker) announce(topic string, end int64) {
 	defer b.mu.Unlock()
 	for s := range b.subscriptions {
 		if r := s.reader.Load(); r != nil && s.topic == topic {
-			r.hear(end)
+			r.noteEnd(end)
 		}
 	}
 }

@@ -163,7 +163,7 @@ func (r *reader) keep(ctx context.Context) error {
 		}
 		if err == nil {
 			r.saved.Store(at.next)
-			r.hear(end)
+			r.noteEnd(end)
 		}
 		select {
 		case <-time.After(r.sub.config.SaveInterval):
@@ -173,8 +173,8 @@ func (r *reader) keep(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// hear notes that the topic's log reaches end.
-func (r *reader) hear(end int64) {
+// noteEnd notes that the topic's log reaches end.
+func (r *reader) noteEnd(end int64) {
 	r.change(func(p *place) { p.end = max(p.end, end) })
 	wakeup.Nudge(r.grown)
 }

@@ -1,7 +1,12 @@
-// Package gather lets the deliveries of one subscription share a statement, and keeps the order of each key meanwhile.
+// Package gather combines the rows that many goroutines want to insert into one statement, and keeps the order of each key. A consumer
+// uses it for the inbox rows of one subscription, where each goroutine delivers one message.
 //
-// Deliveries join the open group. Its first member writes for all, when the group is due and the group before it is written.
-// A member that the statement leaves out does its work alone, after the member before it has finished.
+// A goroutine calls [Gatherer.Join] with its row, and so becomes a member of the group that is currently open. It then waits in
+// [Member.Written], and finally calls [Member.Finish]. The group's first member, its leader, runs the statement for all. It does so
+// when the group is full or its earliest deadline has come, and the previous group is written.
+//
+// A row that the statement does not store is "left out". Its goroutine must then handle the message by itself, after the previous
+// member of its key has finished. Members of the same key that still wait are left out too, so that they cannot overtake it.
 package gather
 
 import (
@@ -12,7 +17,7 @@ import (
 )
 
 const (
-	// fullGroup is the number of members at which a group is due.
+	// fullGroup is the number of members at which a group is written without waiting for its deadline.
 	fullGroup = 500
 	// maxMembers bounds the unfinished members, each of which has a goroutine. One group can fill while another is written.
 	maxMembers = 2 * fullGroup
@@ -24,12 +29,13 @@ type Write[Row any] func(ctx context.Context, rows []Row) (written []string)
 // Gatherer forms the groups. It is safe for concurrent use.
 type Gatherer[Row any] struct {
 	write         Write[Row]
-	room, writing chan struct{} // semaphores
+	room, writing chan struct{} // semaphores: for maxMembers members, and for one statement at a time
 
 	mu   sync.Mutex
 	open *group[Row] // nil while no member waits
 }
 
+// group is the members whose rows share one statement. over is closed when the statement has ended.
 type group[Row any] struct {
 	members []*Member[Row]
 	byID    map[string]*Member[Row]
@@ -38,7 +44,7 @@ type group[Row any] struct {
 	over    chan struct{}
 }
 
-// Member is one delivery. Its owner calls Written and then Finish.
+// Member is one row's place in a group. The goroutine that has joined calls Written and then Finish.
 type Member[Row any] struct {
 	gatherer *Gatherer[Row]
 	leads    bool
@@ -50,9 +56,10 @@ type Member[Row any] struct {
 	group  *group[Row]
 	before *Member[Row]
 	fate   fate
-	behind bool // it is written, but follows a member that is left out
+	behind bool // an earlier member of its key was left out, although this row may be written
 }
 
+// fate says what has become of a member's row.
 type fate int
 
 const (
@@ -66,8 +73,10 @@ func New[Row any](write Write[Row]) *Gatherer[Row] {
 	return &Gatherer[Row]{write: write, room: make(chan struct{}, maxMembers), writing: make(chan struct{}, 1)}
 }
 
-// Join adds a row to the open group, which is then written by the time due. before is the previous member of the row's key, or nil.
-// Join returns nil if the group has that id already, if before has failed, or if ctx ends.
+// Join adds a row to the open group, which is then written by the time due. before is the previous member of the row's key, or nil. If
+// before was left out, Join first waits until it has finished.
+//
+// Join returns nil if the group has a row with this id already, if before has failed, or if ctx ends.
 func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Member[Row], due time.Time) *Member[Row] {
 	select {
 	case g.room <- struct{}{}:
@@ -82,6 +91,7 @@ func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Me
 	return nil
 }
 
+// add puts m into the open group, or opens a group with m as its leader. It returns false if m cannot join now.
 func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -103,10 +113,11 @@ func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due 
 	return true
 }
 
-// blocks reports whether the next member must wait. Work that is done alone may yet block a key, and the statement must see that.
+// blocks reports whether the key's next member must wait until m has finished. A message that was left out may still fail and block its
+// key. The statement for the next row must run late enough to see this block.
 func (m *Member[Row]) blocks() bool { return m != nil && (m.fate == leftOut || m.behind) }
 
-// advance makes a group due by that time. The group may be nil.
+// advance moves the group's deadline to due, if due is earlier. The group may be nil.
 func (p *group[Row]) advance(due time.Time) {
 	if p != nil && due.Before(p.due) {
 		p.due = due
@@ -137,7 +148,8 @@ func (m *Member[Row]) Written(ctx context.Context) bool {
 	}
 }
 
-// lead writes a group. If ctx ends first, all members are left out.
+// lead runs in the leader's goroutine. It waits for the group's deadline and for the previous group, and then writes the rows. If ctx
+// ends first, all members are left out.
 func (g *Gatherer[Row]) lead(ctx context.Context, p *group[Row]) {
 	select {
 	case <-p.timer.C:
@@ -155,7 +167,7 @@ func (g *Gatherer[Row]) lead(ctx context.Context, p *group[Row]) {
 	}
 }
 
-// seal closes the open group, and returns the rows that follow no member that is left out.
+// seal closes the group to new members, and returns the rows to write: those of the members that are not left out.
 func (g *Gatherer[Row]) seal(p *group[Row]) []Row {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -170,6 +182,7 @@ func (g *Gatherer[Row]) seal(p *group[Row]) []Row {
 	return rows
 }
 
+// leaveFollowers leaves out each member that must wait for the previous member of its key. It reports whether there was any.
 func (p *group[Row]) leaveFollowers() (some bool) {
 	for _, m := range p.members {
 		if m.before.blocks() {
@@ -179,7 +192,7 @@ func (p *group[Row]) leaveFollowers() (some bool) {
 	return some
 }
 
-// end gives the members of a group their fates.
+// end marks the members with these ids as written and all others as left out, and wakes them.
 func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -192,14 +205,16 @@ func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 	for _, m := range p.members {
 		m.behind = m.before.blocks()
 	}
-	// Without this, a busy key would always end with a waiting member, and all its later members would be left out too.
+	// Leave out the affected members of the next group right now, so that further members of their keys wait in Join. Otherwise a busy
+	// key would keep adding members behind them, and each of those would be left out in turn.
 	if g.open != nil && g.open.leaveFollowers() {
 		g.open.advance(time.Now())
 	}
 	close(p.over)
 }
 
-// Finish lets the key's next delivery continue. Unless ok, this delivery or an earlier one of its key must be repeated first.
+// Finish ends the membership, and lets the key's next message continue. Pass false if this message or an earlier one of its key must be
+// delivered again first.
 func (m *Member[Row]) Finish(ok bool) {
 	m.gatherer.mu.Lock()
 	m.row, m.group, m.before = *new(Row), nil, nil // or a busy key would keep all its rows in memory
@@ -209,8 +224,8 @@ func (m *Member[Row]) Finish(ok bool) {
 	<-m.gatherer.room
 }
 
-// Await has the member written at once, and waits until it has finished. It reports whether the key's next delivery may continue.
-// The member may be nil.
+// Await makes the member's group due now, and waits until the member has finished. It reports whether the key's next message may
+// continue. For a nil member, it returns true.
 func (m *Member[Row]) Await(ctx context.Context) bool {
 	if m == nil {
 		return true

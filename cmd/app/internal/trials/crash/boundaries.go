@@ -90,14 +90,14 @@ func (w sweep) play(ctx context.Context, s *stage, _ *rand.Rand, result *Result)
 		{consumerRole, s.drained},
 	}
 	for _, step := range steps {
-		o := order{Role: step.role, Name: string(step.role), Count: w.counted != nil}
+		spec := workerSpec{Role: step.role, Name: string(step.role), Count: w.counted != nil}
 		if step.role == writerRole {
-			o.Operations = s.open()
+			spec.Operations = s.open()
 		}
 		if step.role == w.victim {
-			o.KillAt = w.at
+			spec.KillAt = w.at
 		}
-		if err := w.step(ctx, s, o, step.done); err != nil {
+		if err := w.step(ctx, s, spec, step.done); err != nil {
 			return err
 		}
 	}
@@ -109,9 +109,9 @@ func (w sweep) play(ctx context.Context, s *stage, _ *rand.Rand, result *Result)
 	}
 	for _, p := range s.processes {
 		if w.counted != nil {
-			w.counted(p.order.Role, p.crossed)
+			w.counted(p.spec.Role, p.crossed)
 		}
-		if p.order.KillAt > 0 && p.isReached() {
+		if p.spec.KillAt > 0 && p.isReached() {
 			s.kills++
 		}
 	}
@@ -125,7 +125,7 @@ func (w sweep) play(ctx context.Context, s *stage, _ *rand.Rand, result *Result)
 
 // inherit starts one more relay, to take over the shards of a relay that was killed during its shutdown.
 func (s *stage) inherit(ctx context.Context) error {
-	if _, err := s.start(order{Role: relayRole, Name: "heir"}); err != nil {
+	if _, err := s.start(workerSpec{Role: relayRole, Name: "heir"}); err != nil {
 		return err
 	}
 	err := s.settled(ctx, s.owned)
@@ -134,8 +134,8 @@ func (s *stage) inherit(ctx context.Context) error {
 }
 
 // step runs one worker, and a successor if that worker is killed.
-func (w sweep) step(ctx context.Context, s *stage, o order, done func(context.Context) (bool, error)) error {
-	p, err := s.start(o)
+func (w sweep) step(ctx context.Context, s *stage, spec workerSpec, done func(context.Context) (bool, error)) error {
+	p, err := s.start(spec)
 	if err != nil {
 		return err
 	}
@@ -148,14 +148,14 @@ func (w sweep) step(ctx context.Context, s *stage, o order, done func(context.Co
 	if err != nil {
 		return err
 	}
-	if o.Role == writerRole {
+	if spec.Role == writerRole {
 		if err := await(ctx, p.exited); err != nil {
 			return err
 		}
 		return s.write(ctx)
 	}
 	if p.ended() {
-		if _, err := s.start(order{Role: o.Role, Name: successorName}); err != nil {
+		if _, err := s.start(workerSpec{Role: spec.Role, Name: successorName}); err != nil {
 			return err
 		}
 	}

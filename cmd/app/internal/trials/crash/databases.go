@@ -27,14 +27,14 @@ func restored(ctx context.Context, t *turn) error {
 	if err := t.relayWith(ctx, 1); err != nil {
 		return err
 	}
-	if _, err := t.round(ctx, 0, order{}); err != nil {
+	if _, err := t.round(ctx, 0, workerSpec{}); err != nil {
 		return err
 	}
 	restore, err := t.backUp(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := t.round(ctx, 1, order{}); err != nil {
+	if _, err := t.round(ctx, 1, workerSpec{}); err != nil {
 		return err
 	}
 	if _, err := t.db.ExecContext(ctx, restore); err != nil {
@@ -54,7 +54,7 @@ func restored(ctx context.Context, t *turn) error {
 	if t.result.Observed["findings_before_start"] = report.AnomaliesTotal; report.Balanced {
 		t.result.add("the ledger balances although the restore has lost effects")
 	}
-	if _, err := t.round(ctx, 2, order{}); err != nil {
+	if _, err := t.round(ctx, 2, workerSpec{}); err != nil {
 		return err
 	}
 	if err := t.settle(ctx); err != nil {
@@ -102,7 +102,7 @@ func twoDatabases(ctx context.Context, t *turn) error {
 	if err := t.relayWith(ctx, 1); err != nil {
 		return err
 	}
-	if _, err := t.round(ctx, 0, order{}); err != nil {
+	if _, err := t.round(ctx, 0, workerSpec{}); err != nil {
 		return err
 	}
 	if err := t.refused(ctx, other); err != nil {
@@ -110,7 +110,7 @@ func twoDatabases(ctx context.Context, t *turn) error {
 	}
 	logged := 0
 	for n, schema := range []string{other, t.name} {
-		consumer, err := t.round(ctx, 2+n, order{Schema: schema})
+		consumer, err := t.round(ctx, 2+n, workerSpec{Schema: schema})
 		if err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (t *turn) refused(ctx context.Context, schema string) error {
 	if err := t.send(ctx, 1); err != nil {
 		return err
 	}
-	consumer, err := t.start(order{Role: consumerRole, Schema: schema, Refuse: true})
+	consumer, err := t.start(workerSpec{Role: consumerRole, Schema: schema, Refuse: true})
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (t *turn) refused(ctx context.Context, schema string) error {
 		t.result.add("the second database did not refuse the group's offsets")
 	}
 	t.end(consumerRole)
-	if _, err := t.round(ctx, 1, order{}); err != nil {
+	if _, err := t.round(ctx, 1, workerSpec{}); err != nil {
 		return err
 	}
 	h, err := t.history(ctx)
@@ -204,12 +204,12 @@ func (t *turn) judgeGap(ctx context.Context, taken []lab.Effect) error {
 }
 
 // round sends the n-th event of each aggregate, and runs a consumer until the group has read the whole topic.
-func (s *stage) round(ctx context.Context, n int, o order) (*process, error) {
+func (s *stage) round(ctx context.Context, n int, spec workerSpec) (*process, error) {
 	if err := s.send(ctx, n); err != nil {
 		return nil, err
 	}
-	o.Role = consumerRole
-	consumer, err := s.start(o)
+	spec.Role = consumerRole
+	consumer, err := s.start(spec)
 	if err != nil {
 		return nil, err
 	}

@@ -51,7 +51,7 @@ func (k kills) play(ctx context.Context, s *stage, r *rand.Rand, result *Result)
 		return err
 	}
 	for range 2 {
-		if err := t.working(ctx, order{Role: consumerRole, Way: k.way}); err != nil {
+		if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole, Way: k.way}); err != nil {
 			return err
 		}
 	}
@@ -122,16 +122,16 @@ func (k kills) strike(ctx context.Context, s *stage, r *rand.Rand) error {
 			continue
 		}
 		victim := live[r.IntN(len(live))]
-		s.injected(victim.order.Role, time.Now())
+		s.injected(victim.spec.Role, time.Now())
 		victim.kill()
 		s.kills++
-		if victim.order.Role == writerRole {
+		if victim.spec.Role == writerRole {
 			continue
 		}
-		if _, err := s.start(order{Role: victim.order.Role, Name: successorName, Way: k.way}); err != nil {
+		if _, err := s.start(workerSpec{Role: victim.spec.Role, Name: successorName, Way: k.way}); err != nil {
 			return err
 		}
-		if err := s.progress(ctx, victim.order.Role); err != nil {
+		if err := s.progress(ctx, victim.spec.Role); err != nil {
 			return err
 		}
 	}
@@ -179,7 +179,7 @@ func (s *stage) live(roles ...role) []*process {
 	var live []*process
 	for _, of := range roles {
 		for _, p := range s.processes {
-			if p.order.Role == of && !p.ended() {
+			if p.spec.Role == of && !p.ended() {
 				live = append(live, p)
 			}
 		}

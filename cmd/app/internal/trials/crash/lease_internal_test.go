@@ -62,13 +62,13 @@ func TestLeasesAreJudgedByTheLabsOwnRecords(t *testing.T) {
 
 	require.NoError(t, s.journal.Fault(t.Context(), s.db, lab.Fault{From: time.Unix(35, 0), What: "takeover"}))
 	for _, of := range []role{writerRole, consumerRole, purgeRole, relayRole} {
-		s.hear(of, word{Reached: true, At: time.Unix(35, 0)})
+		s.recordReport(of, word{Reached: true, At: time.Unix(35, 0)})
 		require.Equal(t, of == relayRole, explained(34_000, 36_000), "the fault of a %s", of)
 	}
 
 	testkit.Exec(t, s.db, `insert into lab.outbox_relay (relay_id, name, broker, lease_ms, lease_until)
 		values (gen_random_uuid(), 'renewed', 'postgres', 3600000, now() + '3 h'), (gen_random_uuid(), 'fresh', 'postgres', 3600000, now() + '1 h')`)
-	s.processes = []*process{{order: order{Role: relayRole, Name: "renewed"}}, {order: order{Role: relayRole, Name: "fresh"}}}
+	s.processes = []*process{{spec: workerSpec{Role: relayRole, Name: "renewed"}}, {spec: workerSpec{Role: relayRole, Name: "fresh"}}}
 	defer func() { s.processes = nil }()
 	require.NoError(t, s.proveLeases(t.Context(), 0))
 	require.Equal(t, []string{"lease not kept: fresh: it had 0s to keep one for 1s"}, violations())

@@ -33,7 +33,7 @@ func named() []Case {
 }
 
 func rollback(ctx context.Context, t *turn) error {
-	writer, err := t.start(order{Role: writerRole, Operations: numbers(0, 10), PerTransaction: 2, RollBack: true})
+	writer, err := t.start(workerSpec{Role: writerRole, Operations: numbers(0, 10), PerTransaction: 2, RollBack: true})
 	if err != nil {
 		return err
 	}
@@ -94,28 +94,28 @@ func (t *turn) handled(ctx context.Context) error {
 	if err := t.relayWith(ctx, 1); err != nil {
 		return err
 	}
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
 	return t.settle(ctx)
 }
 
 // one writes one event and crashes the relay that sends it.
-func (t *turn) one(ctx context.Context, f fault, o order) error {
+func (t *turn) one(ctx context.Context, f fault, spec workerSpec) error {
 	t.ask([]int{0})
 	if err := t.write(ctx); err != nil {
 		return err
 	}
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
 	t.role, t.action, t.fault = relayRole, f.Action, &f
-	o.Role, o.Name = relayRole, faulty
-	return t.crash(ctx, o)
+	spec.Role, spec.Name = relayRole, faulty
+	return t.crash(ctx, spec)
 }
 
 func sendBeforeMark(ctx context.Context, t *turn) error {
-	if err := t.one(ctx, fault{Seam: onAcknowledged, Nth: 1, Action: Kill}, order{}); err != nil {
+	if err := t.one(ctx, fault{Seam: onAcknowledged, Nth: 1, Action: Kill}, workerSpec{}); err != nil {
 		return err
 	}
 	if err := t.settle(ctx); err != nil {
@@ -151,7 +151,7 @@ func (t *turn) twice(ctx context.Context) error {
 }
 
 func markBeforeSend(ctx context.Context, t *turn) error {
-	if err := t.one(ctx, fault{Seam: afterStatement, Kind: receiptStatement, Nth: 1, Action: Kill}, order{Unsent: true}); err != nil {
+	if err := t.one(ctx, fault{Seam: afterStatement, Kind: receiptStatement, Nth: 1, Action: Kill}, workerSpec{Unsent: true}); err != nil {
 		return err
 	}
 	if err := t.settle(ctx); err != nil {
@@ -179,7 +179,7 @@ func markBeforeSend(ctx context.Context, t *turn) error {
 }
 
 func staleClaim(ctx context.Context, t *turn) error {
-	if err := t.one(ctx, fault{Seam: onAcknowledged, Nth: 1, Action: Stop}, order{}); err != nil {
+	if err := t.one(ctx, fault{Seam: onAcknowledged, Nth: 1, Action: Stop}, workerSpec{}); err != nil {
 		return err
 	}
 	stale := t.named(faulty)
@@ -203,7 +203,7 @@ func staleClaim(ctx context.Context, t *turn) error {
 // named is the worker of that name.
 func (s *stage) named(name string) *process {
 	for _, p := range s.processes {
-		if p.order.Name == name {
+		if p.spec.Name == name {
 			return p
 		}
 	}
@@ -215,10 +215,10 @@ func mixedBatch(ctx context.Context, t *turn) error {
 	if err := t.write(ctx); err != nil {
 		return err
 	}
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
-	relay, err := t.start(order{Role: relayRole, Name: faulty, Mixed: true})
+	relay, err := t.start(workerSpec{Role: relayRole, Name: faulty, Mixed: true})
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ const stopTimeout = 20 * time.Second
 
 // process is a worker seen from its parent.
 type process struct {
-	order order
+	spec  workerSpec
 	cmd   *exec.Cmd
 	input io.Closer
 
@@ -35,9 +35,9 @@ type process struct {
 	crossed int64
 }
 
-// start starts a worker. Another goroutine calls hear for each line of the worker, before it closes the matching channel.
-func start(o order, log io.Writer, hear func(word)) (*process, error) {
-	encoded, err := json.Marshal(o)
+// start starts a worker. Another goroutine calls onReport for each line of the worker, before it closes the matching channel.
+func start(spec workerSpec, log io.Writer, onReport func(word)) (*process, error) {
+	encoded, err := json.Marshal(spec)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 		return nil, err
 	}
 	p := &process{
-		order: o, cmd: cmd,
+		spec: spec, cmd: cmd,
 		running: make(chan struct{}), reached: make(chan struct{}), fenced: make(chan struct{}), foreign: make(chan struct{}),
 		exited: make(chan struct{}),
 	}
@@ -61,10 +61,10 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 		return nil, err
 	}
 	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", o.Role, err)
+		return nil, fmt.Errorf("start %s: %w", spec.Role, err)
 	}
 	go func() {
-		failure := p.listen(output, hear)
+		failure := p.listen(output, onReport)
 		if p.err = p.cmd.Wait(); p.err != nil && failure != "" {
 			p.err = fmt.Errorf("%w: %s", p.err, failure)
 		}
@@ -74,7 +74,7 @@ func start(o order, log io.Writer, hear func(word)) (*process, error) {
 }
 
 // listen reads the worker's lines, and returns the error with which it has ended, or "".
-func (p *process) listen(output io.Reader, hear func(word)) (failure string) {
+func (p *process) listen(output io.Reader, onReport func(word)) (failure string) {
 	once := map[chan struct{}]func(){}
 	for _, c := range []chan struct{}{p.running, p.reached, p.fenced, p.foreign} {
 		once[c] = sync.OnceFunc(func() { close(c) })
@@ -84,7 +84,7 @@ func (p *process) listen(output io.Reader, hear func(word)) (failure string) {
 		if json.Unmarshal(lines.Bytes(), &said) != nil {
 			continue
 		}
-		hear(said)
+		onReport(said)
 		failure = cmp.Or(failure, said.Failure)
 		p.mu.Lock()
 		p.crossed = max(p.crossed, said.Crossed)
@@ -117,12 +117,12 @@ func (p *process) stop() error {
 	select {
 	case <-p.exited:
 		if p.err != nil {
-			return fmt.Errorf("%s %d: %w", p.order.Role, p.cmd.Process.Pid, p.err)
+			return fmt.Errorf("%s %d: %w", p.spec.Role, p.cmd.Process.Pid, p.err)
 		}
 		return nil
 	case <-overdue.C:
 		p.kill()
-		return fmt.Errorf("%s %d did not stop within %s", p.order.Role, p.cmd.Process.Pid, stopTimeout)
+		return fmt.Errorf("%s %d did not stop within %s", p.spec.Role, p.cmd.Process.Pid, stopTimeout)
 	}
 }
 
@@ -131,16 +131,16 @@ func (p *process) ended() bool { return isClosed(p.exited) }
 
 // unwell returns an error if the process failed and no injected fault explains the failure.
 func (p *process) unwell() error {
-	if !p.ended() || p.err == nil || p.killed || p.told || p.order.KillAt > 0 && p.isReached() {
+	if !p.ended() || p.err == nil || p.killed || p.told || p.spec.KillAt > 0 && p.isReached() {
 		return nil
 	}
-	if f := p.order.Fault; f != nil && p.isReached() {
-		survives := p.order.Role == relayRole || p.order.Role == consumerRole
+	if f := p.spec.Fault; f != nil && p.isReached() {
+		survives := p.spec.Role == relayRole || p.spec.Role == consumerRole
 		if f.Action == Kill || f.Action == Panic || !survives {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s %d ended by itself: %w", p.order.Role, p.cmd.Process.Pid, p.err)
+	return fmt.Errorf("%s %d ended by itself: %w", p.spec.Role, p.cmd.Process.Pid, p.err)
 }
 
 // isReached says whether the worker has come to its crash point.

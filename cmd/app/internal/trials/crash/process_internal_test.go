@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 
 func TestAResultHasTheErrorOfAFailedWorker(t *testing.T) {
 	s := &stage{name: "lab", dsn: "host=127.0.0.1 malformed", log: io.Discard}
-	p, err := s.start(order{Role: purgeRole})
+	p, err := s.start(workerSpec{Role: purgeRole})
 	require.NoError(t, err)
 	require.NoError(t, await(t.Context(), p.exited))
 	var result Result

@@ -101,7 +101,7 @@ func (s *stage) drained(ctx context.Context) (bool, error) {
 // end stops the workers of a role and records their failures.
 func (s *stage) end(of role) {
 	for _, p := range s.live(of) {
-		if err := p.stop(); err != nil && (p.order.KillAt == 0 || !p.isReached()) {
+		if err := p.stop(); err != nil && (p.spec.KillAt == 0 || !p.isReached()) {
 			s.unwell, p.told = append(s.unwell, err.Error()), true
 		}
 	}
@@ -110,7 +110,7 @@ func (s *stage) end(of role) {
 // relayNames returns the names of the running relays.
 func (s *stage) relayNames() (names []string) {
 	for _, p := range s.live(relayRole) {
-		names = append(names, p.order.Name)
+		names = append(names, p.spec.Name)
 	}
 	return names
 }

@@ -146,20 +146,20 @@ func (s *stage) clear(ctx context.Context) error {
 }
 
 // start starts a worker on this stage.
-func (s *stage) start(o order) (*process, error) {
-	o.DSN, o.Schema, o.Brokers, o.Topic, o.Group = s.dsn, cmp.Or(o.Schema, s.name), s.brokers.Brokers, s.name, s.name
-	o.Lease, o.Batch, o.OnPostgres, o.Shards = lease, s.batch, s.onPostgres, s.shards
-	if o.Role == consumerRole {
-		o.Fail = s.fail
-		if o.Batch == 1 {
-			o.Batch = 0
+func (s *stage) start(spec workerSpec) (*process, error) {
+	spec.DSN, spec.Schema, spec.Brokers, spec.Topic, spec.Group = s.dsn, cmp.Or(spec.Schema, s.name), s.brokers.Brokers, s.name, s.name
+	spec.Lease, spec.Batch, spec.OnPostgres, spec.Shards = lease, s.batch, s.onPostgres, s.shards
+	if spec.Role == consumerRole {
+		spec.Fail = s.fail
+		if spec.Batch == 1 {
+			spec.Batch = 0
 		}
 	}
-	o.MaxBytes = cmp.Or(o.MaxBytes, s.maxBytes)
-	if o.Name == successorName { // Each successor needs a name that no dead relay has.
-		o.Name += "-" + uuid.NewString()[:8]
+	spec.MaxBytes = cmp.Or(spec.MaxBytes, s.maxBytes)
+	if spec.Name == successorName { // Each successor needs a name that no dead relay has.
+		spec.Name += "-" + uuid.NewString()[:8]
 	}
-	p, err := start(o, s.log, func(said word) { s.hear(o.Role, said) })
+	p, err := start(spec, s.log, func(said word) { s.recordReport(spec.Role, said) })
 	if err != nil {
 		return nil, err
 	}
@@ -169,8 +169,8 @@ func (s *stage) start(o order) (*process, error) {
 	return p, nil
 }
 
-// hear records a writer's outcomes and the time of a worker's fault.
-func (s *stage) hear(from role, said word) {
+// recordReport records a writer's outcomes and the time of a worker's fault.
+func (s *stage) recordReport(from role, said word) {
 	if said.Reached {
 		s.injected(from, said.At)
 	}
@@ -236,7 +236,7 @@ func (s *stage) write(ctx context.Context) error {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%d operations can not be carried out", len(open))
 		}
-		writer, err := s.start(order{Role: writerRole, Operations: open, PerTransaction: s.perTransaction()})
+		writer, err := s.start(workerSpec{Role: writerRole, Operations: open, PerTransaction: s.perTransaction()})
 		if err != nil {
 			return err
 		}
@@ -301,7 +301,7 @@ func (t *turn) crashCleaner(ctx context.Context) error {
 	if err := errors.Join(t.keepLog(ctx), t.balance(ctx)); err != nil {
 		return err
 	}
-	if err := t.crash(ctx, order{Role: cleanRole}); err != nil {
+	if err := t.crash(ctx, workerSpec{Role: cleanRole}); err != nil {
 		return err
 	}
 	left, err := t.count(ctx, "select count(*) from {{schema}}.outbox")

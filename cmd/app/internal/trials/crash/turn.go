@@ -1,5 +1,9 @@
 package crash
 
+// This file runs one crash trial. Child processes, the workers, write, relay and consume events. One worker gets a fault: at a chosen
+// point it is killed, is frozen, panics or gets an error. A successor takes over, and the trial checks that every event takes effect
+// once.
+
 import (
 	"context"
 	"errors"
@@ -12,10 +16,11 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// operations is the number of operations in a case: three for each aggregate.
+// operations is the number of business changes that a trial writes: three for each aggregate.
 const operations = 3 * aggregates
 
-// cell is one entry of the matrix: a crash point, an action, a number of relays and a batch size.
+// cell describes one trial in the matrix of all combinations: where the fault strikes, what it does, how many relays run, and the batch
+// size.
 type cell struct {
 	Point
 	action Action
@@ -46,7 +51,7 @@ func (c cell) play(ctx context.Context, s *stage, r *rand.Rand, result *Result) 
 	return s.judge(ctx, result)
 }
 
-// turn is one run of a cell on a stage.
+// turn is one run of a cell. Its stage has the trial's own schema, topics and processes.
 type turn struct {
 	cell
 	*stage
@@ -54,10 +59,11 @@ type turn struct {
 	result *Result
 }
 
+// run takes all events from writer to consumer, and injects the fault into the worker whose role the crash point names.
 func (t *turn) run(ctx context.Context) error {
 	t.ask(numbers(0, operations))
 	if t.role == migrateRole {
-		if err := t.crash(ctx, order{Role: migrateRole}); err != nil {
+		if err := t.crash(ctx, workerSpec{Role: migrateRole}); err != nil {
 			return err
 		}
 		if err := t.tables(ctx); err != nil {
@@ -86,7 +92,7 @@ func (t *turn) run(ctx context.Context) error {
 	return t.balanced(ctx)
 }
 
-// crashOperator crashes an operator's task after all events are handled.
+// crashOperator crashes a maintenance task, such as a replay, after all events are handled. For other roles it does nothing.
 func (t *turn) crashOperator(ctx context.Context) error {
 	switch t.role {
 	case replayRole, purgeRole, cleanRole, reconcileRole:
@@ -99,7 +105,7 @@ func (t *turn) crashOperator(ctx context.Context) error {
 	if t.role == cleanRole {
 		return t.crashCleaner(ctx)
 	}
-	return t.crash(ctx, order{Role: t.role})
+	return t.crash(ctx, workerSpec{Role: t.role})
 }
 
 // undisturbed writes, sends and handles all events without a fault.
@@ -107,7 +113,7 @@ func (t *turn) undisturbed(ctx context.Context) error {
 	if err := t.relayWith(ctx, t.relays); err != nil {
 		return err
 	}
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
 	if err := t.write(ctx); err != nil {
@@ -120,29 +126,29 @@ func (t *turn) crashWriter(ctx context.Context) error {
 	if err := t.relayWith(ctx, t.relays); err != nil {
 		return err
 	}
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
-	return t.crash(ctx, order{Role: writerRole, Operations: t.open(), PerTransaction: t.perTransaction()})
+	return t.crash(ctx, workerSpec{Role: writerRole, Operations: t.open(), PerTransaction: t.perTransaction()})
 }
 
 // crashRelay crashes one relay. A single relay starts after the events are written. With several, writing starts only when the
 // faulty relay owns a shard, or the others would send everything.
 func (t *turn) crashRelay(ctx context.Context) error {
-	if err := t.working(ctx, order{Role: consumerRole}); err != nil {
+	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
 	}
 	if t.relays == 1 {
 		if err := t.write(ctx); err != nil {
 			return err
 		}
-		return t.crash(ctx, order{Role: relayRole, Name: faulty})
+		return t.crash(ctx, workerSpec{Role: relayRole, Name: faulty})
 	}
 	if err := t.relayWith(ctx, t.relays-1); err != nil {
 		return err
 	}
 	var writing errgroup.Group // nothing is in it if the relay cannot be started
-	err := t.crashWhile(ctx, order{Role: relayRole, Name: faulty}, func(p *process) error {
+	err := t.crashWhile(ctx, workerSpec{Role: relayRole, Name: faulty}, func(p *process) error {
 		err := until(ctx, patience, func(ctx context.Context) (bool, error) {
 			if p.isReached() {
 				return true, nil
@@ -160,7 +166,7 @@ func (t *turn) crashConsumer(ctx context.Context) error {
 		return err
 	}
 	var writing errgroup.Group
-	err := t.crashWhile(ctx, order{Role: consumerRole, Calls: t.calls}, func(*process) error {
+	err := t.crashWhile(ctx, workerSpec{Role: consumerRole, Calls: t.calls}, func(*process) error {
 		writing.Go(func() error { return t.write(ctx) })
 		return nil
 	})
@@ -170,10 +176,10 @@ func (t *turn) crashConsumer(ctx context.Context) error {
 // faulty is the name of the relay that crashes.
 const faulty = "faulty"
 
-// relayWith starts relays and waits until each has its share, or each shard has its own relay.
+// relayWith starts n relays. It waits until each owns a shard or, with fewer shards than relays, each shard has a different owner.
 func (t *turn) relayWith(ctx context.Context, n int) error {
 	for i := range n {
-		if _, err := t.start(order{Role: relayRole, Name: fmt.Sprint("relay-", i)}); err != nil {
+		if _, err := t.start(workerSpec{Role: relayRole, Name: fmt.Sprint("relay-", i)}); err != nil {
 			return err
 		}
 	}
@@ -186,25 +192,26 @@ func (t *turn) owns(ctx context.Context, name string, n int) (bool, error) {
 	return got >= n, err
 }
 
-// working starts a worker and waits until it works.
-func (s *stage) working(ctx context.Context, o order) error {
-	p, err := s.start(o)
+// startAndAwait starts a worker and waits until it reports that it is running.
+func (s *stage) startAndAwait(ctx context.Context, spec workerSpec) error {
+	p, err := s.start(spec)
 	if err != nil {
 		return err
 	}
 	return await(ctx, p.running, p.exited)
 }
 
-func (t *turn) crash(ctx context.Context, o order) error {
-	return t.crashWhile(ctx, o, func(*process) error { return nil })
+func (t *turn) crash(ctx context.Context, spec workerSpec) error {
+	return t.crashWhile(ctx, spec, func(*process) error { return nil })
 }
 
-// crashWhile starts the faulty worker, waits until it reaches its crash point and starts a successor if one is needed.
-func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process) error) error {
-	successor := o
+// crashWhile starts a worker with the fault, and calls meanwhile to give it work. It waits until the worker reaches its crash point,
+// and then starts a successor, unless the worker survives this kind of fault.
+func (t *turn) crashWhile(ctx context.Context, spec workerSpec, meanwhile func(*process) error) error {
+	successor := spec
 	successor.Name = successorName
-	o.Fault = t.fault
-	p, err := t.start(o)
+	spec.Fault = t.fault
+	p, err := t.start(spec)
 	if err != nil {
 		return err
 	}
@@ -216,7 +223,7 @@ func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process)
 		return err
 	}
 	if t.result.Reached = p.isReached(); !t.result.Reached {
-		return nil // and so the case fails
+		return nil // the trial fails, because Reached is false
 	}
 	switch t.action {
 	case Kill:
@@ -224,26 +231,27 @@ func (t *turn) crashWhile(ctx context.Context, o order, meanwhile func(*process)
 		if err := await(ctx, p.exited); err != nil {
 			return err
 		}
-		if err := t.look(ctx); err != nil {
+		if err := t.checkAtomicity(ctx); err != nil {
 			return err
 		}
 	case Stop:
 		p.signal(syscall.SIGSTOP)
 		defer p.signal(syscall.SIGCONT)
 	case Panic:
-		if o.Role == consumerRole { // goes on
+		if spec.Role == consumerRole { // a consumer recovers from a panic
 			return nil
 		}
 	case Reset, Error:
-		if o.Role == relayRole || o.Role == consumerRole { // goes on
+		if spec.Role == relayRole || spec.Role == consumerRole { // both retry after an error
 			return nil
 		}
 	}
-	return t.succeed(ctx, p, successor)
+	return t.startSuccessor(ctx, p, successor)
 }
 
-// succeed starts a successor. If p is frozen, it waits until the successor has taken over.
-func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
+// startSuccessor starts the worker that continues the work of the crashed worker p. If p is only frozen, startSuccessor waits until the
+// successor has taken over, so that p wakes up after it has been replaced.
+func (t *turn) startSuccessor(ctx context.Context, p *process, successor workerSpec) error {
 	frozen := t.action == Stop
 	switch successor.Role {
 	case writerRole:
@@ -260,7 +268,7 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 		}
 		err := t.settled(ctx, t.is(0, `select count(*) from {{schema}}.outbox_shard s left join {{schema}}.outbox_relay r on r.relay_id = s.relay_id
 			where r.relay_id is null or r.name = $1`, faulty))
-		if err != nil || t.relays > 1 { // those who write now do not wait
+		if err != nil || t.relays > 1 { // with several relays, events may still be written, so do not wait until all are sent
 			return err
 		}
 		return t.settled(ctx, t.is(0, unfitSQL))
@@ -292,12 +300,13 @@ func (t *turn) succeed(ctx context.Context, p *process, successor order) error {
 	if err != nil {
 		return err
 	}
-	return await(ctx, again.exited) // how it ended is judged
+	return await(ctx, again.exited) // its exit status is checked later
 }
 
-// overtake lets another writer apply the open operations of a frozen writer, until it meets that writer's locks.
+// overtake starts a second writer for the unfinished operations of the frozen writer p. When the second writer has ended or waits for
+// p's locks, overtake wakes p, and lets both finish.
 func (t *turn) overtake(ctx context.Context, p *process) error {
-	other, err := t.start(order{Role: writerRole, Operations: t.open(), PerTransaction: t.perTransaction()})
+	other, err := t.start(workerSpec{Role: writerRole, Operations: t.open(), PerTransaction: t.perTransaction()})
 	if err != nil {
 		return err
 	}
@@ -325,8 +334,8 @@ func (t *turn) endedOrWaits(p *process) func(context.Context) (bool, error) {
 	}
 }
 
-// look checks that business rows and events match right after a writer's crash.
-func (t *turn) look(ctx context.Context) error {
+// checkAtomicity checks, right after a writer was killed, that there are as many events as business rows.
+func (t *turn) checkAtomicity(ctx context.Context) error {
 	if t.role != writerRole {
 		return nil
 	}
@@ -370,6 +379,6 @@ func (t *turn) retry(ctx context.Context) error {
 	if _, err := operator.Retry(ctx, outbox.Operation{Matching: outbox.ParkedFilter{State: "quarantined"}, Reason: by.Reason}); err != nil {
 		return err
 	}
-	_, err = t.start(order{Role: relayRole, Name: "mended", MaxBytes: 1 << 20})
+	_, err = t.start(workerSpec{Role: relayRole, Name: "mended", MaxBytes: 1 << 20})
 	return err
 }

@@ -21,7 +21,7 @@ import (
 
 // worker is a child process that plays one role and may crash in it.
 type worker struct {
-	order
+	workerSpec
 	db      *sql.DB
 	trigger *trigger
 	border  *border
@@ -32,10 +32,10 @@ type worker struct {
 	out *json.Encoder
 }
 
-// Work runs the encoded order until it is done or stdin ends, and returns the exit code. Run nothing else in the process.
+// Work runs the encoded workerSpec until it is done or stdin ends, and returns the exit code. Run nothing else in the process.
 func Work(encoded string, stdin io.Reader, stdout, stderr io.Writer) int {
 	w := &worker{out: json.NewEncoder(stdout), logger: watermill.NewStdLoggerWithOut(stderr, false, false)}
-	err := json.Unmarshal([]byte(encoded), &w.order)
+	err := json.Unmarshal([]byte(encoded), &w.workerSpec)
 	if err == nil {
 		err = w.work(untilEnd(stdin))
 	}
@@ -126,7 +126,7 @@ type word struct {
 	Crossed int64 `json:"crossed,omitempty"` // how many reads and writes began or ended
 }
 
-// Variable is the environment variable that makes a process a worker. It holds the encoded order.
+// Variable is the environment variable that makes a process a worker. It holds the encoded workerSpec.
 const Variable = "MILLRACE_LAB_WORKER"
 
 // role is the job of a worker.
@@ -143,8 +143,8 @@ const (
 	migrateRole   role = "migrate"   // of the schema
 )
 
-// order holds the instructions for a worker.
-type order struct {
+// workerSpec holds the instructions for a worker.
+type workerSpec struct {
 	Role    role
 	DSN     string
 	Schema  string
@@ -176,7 +176,7 @@ type order struct {
 }
 
 // padded says whether some events are larger than others.
-func (o order) padded() bool { return o.MaxBytes > 0 }
+func (spec workerSpec) padded() bool { return spec.MaxBytes > 0 }
 
 const (
 	failOnce   = "once" // in each way of being delivered for the first time
