@@ -261,9 +261,9 @@ type outsideEvent struct {
 	States  map[string]string `json:"states"` // by reader: first those of the previous run, then those of this one
 }
 
-// queryOutsideReaders asks the witnesses what the readers of other services have done with a page of events. It returns $1 to $12 of
-// classify.sql, which include the answers. page is the start of a statement that classify.sql continues, and args are its parameters
-// from $13 on.
+// queryOutsideReaders asks the witnesses what the readers of other services have done with a page of events. It returns the result of
+// classifyArguments, which includes the answers. page is the start of a statement that classify.sql continues, and args are its
+// parameters from $13 on.
 func (r *run) queryOutsideReaders(ctx context.Context, read reader, page string, args ...any) ([]any, error) {
 	heard, err := r.queryWitnesses(ctx, read, page, args)
 	if err != nil {

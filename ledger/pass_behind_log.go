@@ -114,7 +114,7 @@ func groupOffsets(ctx context.Context, admin *ask.Admin, consumer string) (commi
 	return committed, nil
 }
 
-// lostArguments returns $22 to $26 of event_counts.sql.
+// lostArguments returns the arguments lost_consumers to first_kept_offsets of event_counts.sql.
 func (r *run) lostArguments() []any {
 	var (
 		consumers, topics        []string

@@ -347,12 +347,12 @@ func (r *run) readFates(ctx context.Context, read reader, operations []Operation
 		horizon = &r.plan.Base.Horizon
 	}
 	keys := []any{pq.Array(types), pq.Array(ids), pq.Array(versions)}
-	heard, err := r.queryOutsideReaders(ctx, read, operationSQL, keys...)
+	classifyArgs, err := r.queryOutsideReaders(ctx, read, operationSQL, keys...)
 	if err != nil {
 		return nil, err
 	}
 	var fates []fate
-	err = read(ctx, &fates, operationSQL+classifySQL+operationCountsSQL, slices.Concat(heard, keys, []any{pq.Array(leastFarFirst), horizon})...)
+	err = read(ctx, &fates, operationSQL+classifySQL+operationCountsSQL, slices.Concat(classifyArgs, keys, []any{pq.Array(leastFarFirst), horizon})...)
 	if err == nil && len(fates) != len(operations) {
 		return nil, fmt.Errorf("%d operations were looked up and %d found", len(operations), len(fates))
 	}

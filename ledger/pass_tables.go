@@ -19,11 +19,11 @@ import (
 
 var (
 	//go:embed sql/event.sql
-	eventSQL string
+	eventNamedSQL string
 	//go:embed sql/classify.sql
-	classifySQL string
+	classifyNamedSQL string
 	//go:embed sql/event_counts.sql
-	eventCountsSQL string
+	eventCountsNamedSQL string
 	//go:embed sql/receipt.sql
 	receiptSQL string
 	//go:embed sql/inbox_all.sql
@@ -38,6 +38,10 @@ var (
 	versionSQL string
 	//go:embed sql/count.sql
 	countSQL string
+
+	eventSQL       = numberParameters(eventNamedSQL)
+	classifySQL    = numberParameters(classifyNamedSQL)
+	eventCountsSQL = numberParameters(eventCountsNamedSQL)
 )
 
 // classified is the result of event_counts.sql for one page of the outbox. Events that need no further check are counted only in the
@@ -60,7 +64,8 @@ type missingEvent struct {
 
 // passEvent finds out how far each event of the outbox has got: whether it was sent, is in its topic, and was handled by each consumer.
 func (r *run) passEvent(ctx context.Context) error {
-	return r.walkScope(ctx, PassEvent, "", paging{pageEventsSQL, 2 * r.config.PageSize, true}, r.classify)
+	pages := paging{statement: pageEventsSQL, size: 2 * r.config.PageSize, counting: true}
+	return r.walkScope(ctx, PassEvent, "", pages, r.classify)
 }
 
 // classify does the work of passEvent for one page. If a sent event seems to be missing from its topic, its record may lie before the
@@ -69,9 +74,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	if g.empty { // planning this statement is most of the cost of a small run
 		return page{}, nil
 	}
-	o := r.plan.Proof.Objective
 	classifier := r.classifier(r.evidenceDB())
-	heard, err := r.queryOutsideReaders(ctx, classifier, eventSQL, g.arguments(nil, r.eventsSince)...)
+	classifyArgs, err := r.queryOutsideReaders(ctx, classifier, eventSQL, r.pageArguments(g)...)
 	if err != nil {
 		return page{}, err
 	}
@@ -80,8 +84,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 		return page{}, err
 	}
 	halves, err := inHalves(g, func(g ranges) (half classified, err error) {
-		args := g.arguments(slices.Clone(heard), r.eventsSince, pq.Array(r.covered()), r.watermark.Time, o.Within.Milliseconds(), o.Window.Milliseconds(), r.floor)
-		err = classifier(ctx, &half, eventSQL+classifySQL+eventCountsSQL, slices.Concat(args, r.lostArguments(), []any{r.plan.Slice.First, r.plan.Slice.End, string(moved)})...)
+		args := slices.Concat(classifyArgs, r.pageArguments(g), r.countArguments(string(moved)))
+		err = classifier(ctx, &half, eventSQL+classifySQL+eventCountsSQL, args...)
 		return half, err
 	})
 	if err != nil {
@@ -149,7 +153,8 @@ const lightPages = 8
 
 // passReceipt finds receipts, the records of successful sends, whose event is not in the outbox.
 func (r *run) passReceipt(ctx context.Context) error {
-	return r.walkScope(ctx, PassReceipt, "", paging{pageReceiptsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+	pages := paging{statement: pageReceiptsSQL, size: lightPages * r.config.PageSize}
+	return r.walkScope(ctx, PassReceipt, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, receiptSQL, g)
 	})
 }
@@ -222,7 +227,8 @@ const gapFindings = 1000
 
 // passVersion finds gaps in the versions of an aggregate, such as an order that has the events 1, 2 and 4.
 func (r *run) passVersion(ctx context.Context) error {
-	return r.walkScope(ctx, PassVersion, "", paging{pageEventsSQL, lightPages * r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+	pages := paging{statement: pageEventsSQL, size: lightPages * r.config.PageSize}
+	return r.walkScope(ctx, PassVersion, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, versionSQL, g, r.since, gapFindings)
 	})
 }
@@ -232,7 +238,8 @@ const countPages = 10
 
 // passCount counts the events and operations of the outbox independently, as a check on the event pass.
 func (r *run) passCount(ctx context.Context) error {
-	return r.walkScope(ctx, PassCount, "", paging{pageEventsSQL, countPages * r.config.PageSize, true}, func(ctx context.Context, g ranges) (page, error) {
+	pages := paging{statement: pageEventsSQL, size: countPages * r.config.PageSize, counting: true}
+	return r.walkScope(ctx, PassCount, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, countSQL, g, r.eventsSince, pq.Array(r.covered()), r.floor)
 	})
 }

@@ -342,8 +342,8 @@ func (r *run) storePlan(ctx context.Context) error {
 	return err
 }
 
-// classifyArguments returns $1 to $12 of classify.sql: the watermark, the run, the partitions, the readers and incarnations, what witnesses
-// have said, the result of excuseCompacted, and the base's snapshot and run.
+// classifyArguments returns the first twelve of eventParameters, for classify.sql: the watermark, the run, the partitions, the readers
+// and incarnations, what witnesses have said, the result of excuseCompacted, and the base's snapshot and run.
 func (r *run) classifyArguments(heard []outsideEvent, excused map[string]string) ([]any, error) {
 	var (
 		topics             []string

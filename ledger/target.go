@@ -122,7 +122,8 @@ func (r *run) compareScope(ctx context.Context, target Target) error {
 	if err != nil {
 		return err
 	}
-	return r.walkScope(ctx, PassTarget, target.Name(), paging{pageEventsSQL, r.config.PageSize, false}, func(ctx context.Context, g ranges) (page, error) {
+	pages := paging{statement: pageEventsSQL, size: r.config.PageSize}
+	return r.walkScope(ctx, PassTarget, target.Name(), pages, func(ctx context.Context, g ranges) (page, error) {
 		var ids []string
 		if err := r.evidence(ctx, &ids, targetPageSQL, g.arguments([]any{target.AggregateType()})...); err != nil {
 			return page{}, err

@@ -1,22 +1,22 @@
 ), places as (
-  select * from unnest($3::text[], $4::integer[], $5::bigint[], $6::bigint[], $7::boolean[]) p(topic, partition, first, behind, compacted)
+  select * from unnest(@topics::text[], @partitions::integer[], @start_offsets::bigint[], @end_offsets::bigint[], @compacted::boolean[]) p(topic, partition, first, behind, compacted)
 ), readers as materialized (
   select consumer, topic, c.witness, c.forgotten is true as forgotten, b.waived_until, b.new_at, b.starts, u.at as cutoff,
          -- A consumer without a cursor begins after the events of a closed log.
-         case when u.at is null then ($8::text::jsonb ->> 'log_closed_at')::timestamptz end as begins_after
-    from jsonb_to_recordset(nullif($8::text::jsonb -> 'readers', 'null')) c(consumer text, topic text, witness text, forgotten boolean)
-    left join jsonb_to_recordset(nullif($8::text::jsonb -> 'bounds', 'null'))
+         case when u.at is null then (@plan::text::jsonb ->> 'log_closed_at')::timestamptz end as begins_after
+    from jsonb_to_recordset(nullif(@plan::text::jsonb -> 'readers', 'null')) c(consumer text, topic text, witness text, forgotten boolean)
+    left join jsonb_to_recordset(nullif(@plan::text::jsonb -> 'bounds', 'null'))
               b(consumer text, topic text, waived_until timestamptz, new_at timestamptz, starts jsonb) using (consumer, topic)
-    left join jsonb_to_recordset(nullif($8::text::jsonb -> 'cutoffs', 'null')) u(consumer text, topic text, at timestamptz) using (consumer, topic)
+    left join jsonb_to_recordset(nullif(@plan::text::jsonb -> 'cutoffs', 'null')) u(consumer text, topic text, at timestamptz) using (consumer, topic)
 ), lives as materialized (
-  select * from jsonb_to_recordset(nullif($8::text::jsonb -> 'lives', 'null'))
+  select * from jsonb_to_recordset(nullif(@plan::text::jsonb -> 'lives', 'null'))
                 l(topic text, starts jsonb, since timestamptz, until timestamptz, ended timestamptz, again boolean)
 ), heard as materialized (
   -- What witnesses say about each event, by outside reader.
-  select event_id, states::jsonb from unnest($9::text[], $10::text[]) h(event_id, states)
+  select event_id, states::jsonb from unnest(@witnessed_ids::text[], @witnessed_states::text[]) h(event_id, states)
 ), excused as materialized (
   -- The state 'compacted', by consumer and event: see pass_compacted.go.
-  select $8::text::jsonb -> 'excused' as states
+  select @plan::text::jsonb -> 'excused' as states
 ), buckets as materialized (
   select distinct shard, position >> 10 as bucket from e
 ), receipts as materialized (
@@ -39,7 +39,7 @@
 ), found_bits as materialized (
   select k.block, z.bits
     from (select distinct bucket >> 3 as block from buckets) k
-   cross join lateral (select z.bits from {{schema}}.ledger_seen z where z.run_id = $2::uuid and z.block = k.block offset 0) z
+   cross join lateral (select z.bits from {{schema}}.ledger_seen z where z.run_id = @run_id::uuid and z.block = k.block offset 0) z
 ), sent as (
   -- If a repair sent the event again, the offset of that copy counts.
   select e.*, r.sent_at, r.shard is not null or x.shard is not null as acknowledged, coalesce(x.topic, r.topic, e.topic) as sent_topic,
@@ -48,7 +48,7 @@
          coalesce(x.sent_at, r.sent_at) as placed_at, a.restored,
          -- Where there is no record to find, the receipt stands for it.
          (get_bit(z.bits, e.position & 8191) = 1
-          or r.sent_at <= (select ($8::text::jsonb ->> 'trusted_until')::timestamptz) and (r."offset" is null or a.restored)) is true as seen_now
+          or r.sent_at <= (select (@plan::text::jsonb ->> 'trusted_until')::timestamptz) and (r."offset" is null or a.restored)) is true as seen_now
     from e
     left join receipts r on r.shard = e.shard and r.position = e.position
     left join resent x on x.shard = e.shard and x.position = e.position
@@ -60,7 +60,7 @@
   select e.*, p.first, p.behind, p.compacted,
          e.seen_now or pg_visible_in_snapshot(e.xid, (select proven from s))
            and not exists (select from {{schema}}.ledger_exception x
-                            where x.run_id = $12::uuid and x.position = e.position and x.shard = e.shard and not x.seen offset 0) as seen
+                            where x.run_id = @base_run_id::uuid and x.position = e.position and x.shard = e.shard and not x.seen offset 0) as seen
     from sent e
     left join places p on p.topic = e.sent_topic and p.partition = e.partition
   offset 0

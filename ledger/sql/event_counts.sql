@@ -1,7 +1,7 @@
 -- Counts a page of the outbox. Settled events go into tallies. The others are exceptions, and count for this run alone.
--- $17 aggregate types that a Source covers, $18 the watermark, $19 objective in ms, $20 its window in ms, $21 the floor or null.
--- Ranges deleted before a consumer read them: $22 consumers, $23 topics, $24 partitions, $25 first lost and $26 first kept offset.
--- The slice: $27 its first position, $28 its end, $29 proof.Moved as JSON.
+-- pass_event_parameters.go lists the parameters. covered_types are the aggregate types that a Source covers. floor may be null.
+-- The five arrays from lost_consumers on describe the ranges of offsets that were deleted before a consumer read them.
+-- slice_first and slice_end are positions, and moved is proof.Moved as JSON.
 -- One row: JSON {rows, events, operations, tallies, exceptions, states, consumers, published, late, oldest_ms, missing, unseen, lost,
 -- not_received}.
 , exceptions as materialized (
@@ -9,10 +9,10 @@
 ), groups as materialized (
   select settled, position >> 10 as block, coalesce(aggregate_type, '') as aggregate_type, state, count(*) as n, count(*) filter (where lasting) as lasting,
          count(sent_at) filter (where recent) as published,
-         count(*) filter (where recent and sent_at > greatest(created_at, deliver_at) + (select $19::bigint * interval '1 millisecond')) as late,
+         count(*) filter (where recent and sent_at > greatest(created_at, deliver_at) + (select @objective_ms::bigint * interval '1 millisecond')) as late,
          min(created_at) as oldest, max(created_at) as newest
-    from (select *, created_at >= coalesce($21::timestamptz, '-infinity') as lasting,
-                 created_at > (select $18::timestamptz - $20::bigint * interval '1 millisecond') as recent from judged where counted) j
+    from (select *, created_at >= coalesce(@floor::timestamptz, '-infinity') as lasting,
+                 created_at > (select @watermark_time::timestamptz - @objective_window_ms::bigint * interval '1 millisecond') as recent from judged where counted) j
    group by 1, 2, 3, 4
 ), known as materialized (
   -- Without an inbox row, the event's state at the relay counts for the consumer.
@@ -24,7 +24,7 @@
 ), lost as (
   -- An event that the consumer received after the watermark is not lost.
   select b.consumer, b.topic, b.partition, b.next, b.first, min(j.created_at) as oldest
-    from unnest($22::text[], $23::text[], $24::integer[], $25::bigint[], $26::bigint[]) b(consumer, topic, partition, next, first)
+    from unnest(@lost_consumers::text[], @lost_topics::text[], @lost_partitions::integer[], @first_lost_offsets::bigint[], @first_kept_offsets::bigint[]) b(consumer, topic, partition, next, first)
     join exceptions j on j.sent_topic = b.topic and j.partition = b.partition
     join read r on r.n = j.n and r.consumer = b.consumer
     left join lateral (select true as there from {{schema}}.inbox i where i.consumer = b.consumer and i.event_id = j.event_id offset 0) i on true
@@ -42,7 +42,7 @@
 select json_build_object(
          'rows', (select count(*) from e),
          'events', (select sum(lasting) from groups),
-         'operations', (select sum(lasting) from groups where aggregate_type <> all($17::text[])),
+         'operations', (select sum(lasting) from groups where aggregate_type <> all(@covered_types::text[])),
          'tallies', (select json_agg(t) from (
              select block, aggregate_type, '' as consumer, state, n, published, late, oldest, newest from groups where settled
               union all
@@ -51,13 +51,13 @@ select json_build_object(
              select position, shard, seen, outside, case when outside is not null then sent_topic end as topic,
                     partition as kafka_partition, "offset" as kafka_offset from exceptions) x),
          'states', (select json_object_agg(c.state, c.n) from (
-             select state, sum(n) as n from groups where not settled and aggregate_type <> all($17::text[]) group by state) c),
+             select state, sum(n) as n from groups where not settled and aggregate_type <> all(@covered_types::text[]) group by state) c),
          'consumers', (select json_object_agg(c.consumer, c.states) from (
              select consumer, json_object_agg(state, n) as states
                from (select consumer, state, sum(n) as n from known where not settled group by consumer, state) k group by consumer) c),
          'published', (select sum(published) from groups where not settled),
          'late', (select sum(late) from groups where not settled),
-         'oldest_ms', (select floor(greatest(extract(epoch from $18::timestamptz - min(greatest(created_at, deliver_at))), 0) * 1000)::bigint from exceptions
+         'oldest_ms', (select floor(greatest(extract(epoch from @watermark_time::timestamptz - min(greatest(created_at, deliver_at))), 0) * 1000)::bigint from exceptions
                         where state in ('pending', 'scheduled', 'retrying', 'relay_blocked', 'quarantined') and isfinite(greatest(created_at, deliver_at))),
          'missing', (select json_agg(json_build_object(
              'kind', 'missing_in_topic', 'subject', event_id, 'event_id', event_id, 'topic', sent_topic, 'partition', partition, 'offset', "offset",
@@ -67,12 +67,12 @@ select json_build_object(
               from exceptions where relay = 'missing'),
          'unseen', (select json_agg(json_build_object('event_id', event_id, 'topic', sent_topic, 'partition', partition, 'offset', "offset", 'new', true))
                       from relayed e
-                     where position >= $27::bigint and position < $28::bigint and relay = 'published' and not seen_now and "offset" is not null
-                       and position > coalesce(($29::jsonb ->> sent_topic)::bigint, -1)
+                     where position >= @slice_first::bigint and position < @slice_end::bigint and relay = 'published' and not seen_now and "offset" is not null
+                       and position > coalesce((@moved::jsonb ->> sent_topic)::bigint, -1)
                        -- Its record is there, but has another payload.
                        -- The subquery hides the run's id. Statistics that lack it would make the planner choose any index.
                        and not exists (select from {{schema}}.ledger_finding f
-                                        where f.run_id = (select $2::uuid) and f.kind = 'payload_mismatch' and f.event_id = e.event_id
+                                        where f.run_id = (select @run_id::uuid) and f.kind = 'payload_mismatch' and f.event_id = e.event_id
                                           and f.subject = concat_ws('/', e.sent_topic, e.partition, e."offset") offset 0)),
          'not_received', (select json_agg(json_build_object(
              'kind', 'not_received', 'subject', consumer || '/' || event_id, 'consumer', consumer, 'event_id', event_id, 'topic', sent_topic,
