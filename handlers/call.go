@@ -16,8 +16,9 @@ var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass t
 
 // Call returns the route that calls another system for each event of a type. It holds no transaction or connection during the call.
 //
-// The function call makes the request. It gets the payload and an idempotency key, which is the same in each try. The key is derived
-// from step, your name for this call, so never rename the step. External.Do uses the same key for the same step.
+// The function "call" makes the request. It gets the payload and an idempotency key, which is the same in each try. The key is derived
+// from the consumer, the event and step, which is your name for this call, so never rename the step. External.Do uses the same key for
+// the same step.
 //
 // Once its result is recorded, call does not run again for the event. If the process crashes or freezes before the result is recorded,
 // call runs again. So the other system must use the key to recognise the repeated request.

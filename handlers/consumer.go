@@ -77,9 +77,9 @@ type ConsumerConfig struct {
 	// Default: false.
 	NoCircuitBreaker bool
 
-	// IdempotencyKeyLifetime is how long the system that a Call route calls remembers an idempotency key. A retry after this time could
-	// take effect twice. It must be above HandlerTimeout, and does not apply to External. Default: 23h50m, or no limit if Park has
-	// MaxRounds.
+	// IdempotencyKeyLifetime is for [Call] routes: it says how long the called system remembers an idempotency key. A retry after this
+	// time could take effect twice. The value must be above HandlerTimeout, and does not apply to External. Default: 23h50m, or no
+	// limit if Park has MaxRounds.
 	//
 	// The time counts from the first try whose outcome is unknown, even while the consumer is paused. If the next try could end too
 	// late, the event becomes a dead letter instead, and its call is listed as unknown. A replay starts the time again.

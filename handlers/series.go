@@ -32,7 +32,7 @@ import (
 // When daylight saving skips an hour, a tick for 02:30 comes at 03:30. When it repeats an hour, the tick comes only at the first 02:30,
 // unless the expression matches every hour.
 //
-// The function value returns a tick's payload. It gets the scheduled time, in the series' zone. Compute the payload from this time
+// The function "value" returns a tick's payload. It gets the scheduled time, in the series' zone. Compute the payload from this time
 // alone, because a tick that is repeated after a restore has the same event_id. If value panics or the outbox refuses the event, the
 // process logs that and tries again each second.
 func (e Event[T]) Every(r Registrar, key, cron, zone string, value func(at time.Time) T, attributes ...event.Attribute) error {

@@ -71,9 +71,9 @@ var (
 // If a relay runs on the same router, Dedup passes its messages on unchanged. It also passes on the messages without an id that
 // Watermill's forwarder sends.
 //
-// If an event fails several times, PoisonQueue publishes it several times with the same event_id. Dedup lets all these messages through
-// to Watermill's Requeuer, with the event_id unchanged. Any other handler of the poison topic gets only the first. Dedup drops the
-// others as duplicates, and logs this once.
+// PoisonQueue can publish one event several times with the same event_id, for example if it fails again after a requeue. Dedup lets all
+// these messages through to Watermill's Requeuer, with the event_id unchanged. Any other handler of the poison topic gets only the
+// first. Dedup drops the others as duplicates, and logs this once.
 //
 // # Errors
 //
