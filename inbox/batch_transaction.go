@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// batchTime is the time after which a shared transaction starts no more effects. If half of PostgreSQL's deadlock_timeout is
-	// shorter, that is the limit. Another transaction that waits for the batch's locks checks for a deadlock after deadlock_timeout,
-	// and would be the one that PostgreSQL aborts.
+	// batchTime is the time after which a shared transaction starts no more effects. If half of PostgreSQL's deadlock_timeout is shorter,
+	// that is the limit. This protects other transactions that wait for the batch's locks. After deadlock_timeout, PostgreSQL checks such
+	// a transaction for a deadlock, and aborts it if there is one.
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
@@ -60,8 +60,8 @@ type sharedTx struct {
 
 	applied    bool // an effect has succeeded, and later effects see its settings
 	inserting  bool // the queues are being emptied
-	committing bool // COMMIT is being sent; an earlier ErrOutcomeUnknown is about a transaction that an effect began
-	lostRace   bool
+	committing bool // COMMIT is being sent; until then, ErrOutcomeUnknown can only come from an effect's own transaction
+	lostRace   bool // a statement has lost a conflict with another transaction, so no more effects start
 	quick      bool // see quickEffect
 
 	culprit *member // the effect that has ended the transaction, if that is known
@@ -70,7 +70,7 @@ type sharedTx struct {
 }
 
 // handle runs the transaction, and sets each member's outcome or error. A member that gets neither must be handled again, for example
-// alone by Store.Once. member.reason says why or, if it is nil, the returned error does.
+// alone by Store.Once. The cause is then in member.reason. If that field is nil, the cause is the error that handle returns.
 func (t *sharedTx) handle(members []*member) error {
 	for _, m := range members {
 		m.begun, m.wrote, m.later = false, false, nil
@@ -88,7 +88,7 @@ func (t *sharedTx) handle(members []*member) error {
 	}
 	t.lostRace = t.lostRace || failure.LostRace(err)
 	for _, m := range members { // the transaction has failed, so reset all results except the errors of the effects that ran
-		if m.salvaged {
+		if m.salvaged { // an effect has ended the transaction, and abandon has already set this member's result
 			continue
 		}
 		m.outcome = 0
@@ -129,8 +129,8 @@ func (t *sharedTx) share(members []*member) error {
 	return err
 }
 
-// commit finishes the transaction after the effects have run. It inserts their queued rows, deletes the inbox rows of the members that
-// were not handled, makes the events due that waited behind the members, and commits.
+// commit finishes the transaction after the effects have run. It inserts their queued rows, and deletes the inbox rows of unhandled
+// members. If the members have waited in the inbox, it makes the next event of each key due. Then it commits.
 //
 // Do not save a round trip by sending the next BEGIN with this COMMIT. A handler that has kept its *sql.Tx could then write into the
 // next event's transaction.
@@ -258,6 +258,7 @@ func (t *sharedTx) effect(m *member) error {
 	defer func() { run.done() }()
 	m.begun = true
 	queued, err := t.returned(run, m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx}))
+	// If the transaction is over, this effect is suspected of having committed or rolled back.
 	if t.idle || (t.held == nil || t.ctx.Err() != nil) && postgres.Done(t.tx) {
 		t.culprit = m
 	}

@@ -27,8 +27,10 @@ import (
 var ErrPayloadMismatch = errors.New("another payload was handled under this event_id")
 
 // ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it wait.
-// The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again. An event without a key
-// is blocked only while a refill, which copies missed events into the inbox, has unfinished events without a key.
+// The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again.
+//
+// An event without a key is normally never blocked. The exception is a refill, which copies missed events into the inbox. While copied
+// events without a key are unfinished, they block other events without a key.
 var ErrBlocked = errors.New("events of this key are parked")
 
 var (
@@ -48,9 +50,9 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 // runtime.Goexit rolls the transaction back. After a successful effect, Once commits even if ctx has ended. Above read committed,
 // Once runs the effect again after a serialization failure, up to ten times.
 //
-// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it ends the
-// transaction with the statement ROLLBACK, Once stores the event as a dead letter, because later statements commit by themselves. Both
-// cases are logged, and their errors are permanent.
+// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it runs the
+// statement ROLLBACK, each of its later statements commits by itself. A retry would repeat those writes, so Once stores the event as a
+// dead letter. Both cases are logged, and their errors are permanent.
 //
 // Once cannot detect every such mistake:
 //   - If the effect runs ROLLBACK and BEGIN and returns nil, its later writes commit without the inbox row. Only reconciliation reports
@@ -71,7 +73,7 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 //
 // The error wraps:
 //   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if COMMIT was not confirmed.
-//   - ErrInfrastructure if the effect timed out, but had less than half its time because waiting had used up the deadline of ctx. That
+//   - ErrInfrastructure if the effect timed out after a long wait had left it less than half its time before the deadline of ctx. That
 //     does not count as an attempt.
 //   - ErrPayloadMismatch if the event_id is known with another payload.
 //   - ErrBlocked if an event with the same record key is parked.
@@ -152,8 +154,11 @@ const (
 	NotBlocked
 )
 
-// prepareOpening sets up the statement that takes the event, so that it can be sent together with BEGIN in one round trip. It does
-// nothing with NoPrepare, or for a new event that is expected to have no route. due is the time that the effect may take.
+// prepareOpening sets up the statement that takes the event, so that it can be sent together with BEGIN in one round trip. due is the
+// time that the effect may take.
+//
+// It does nothing with NoPrepare. It also does nothing for a new event that probably has no handler (Event.skip). insert uses another
+// statement for such an event.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	if t.store.noPrepare || t.event.skip != nil && !t.event.Replayed {
 		return
@@ -195,9 +200,9 @@ func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
 	return n == 1, err
 }
 
-// recognize chooses the id for a dead-letter record that was put back on its event's topic. The record normally counts as the original
-// event. But if the consumer has already handled the record under the record's own id, recognize uses this id, which makes the delivery
-// a duplicate.
+// recognize chooses the id for a dead-letter record that was put back on its event's topic. Such a record has two ids: its own, and that
+// of the original event. Normally the original event's id is used. But if the inbox already has a row for the record's own id, that id is
+// used. The delivery is then a duplicate.
 func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	if e.Returned.RecordID == "" {
 		return e, nil

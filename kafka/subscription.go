@@ -54,14 +54,14 @@ type groupSubscription struct {
 	noTransaction bool                   // see transport.Consumer.NoTransaction
 
 	reads    failures // for Health
-	logged   failures
+	logged   failures // limits how often the same failure is logged
 	symptoms *contact.Logger
 	stored   *storedOffsets
 	member   membership
 	unsteady sync.Map // the errors about an Unmarshaler's random UUIDs that were logged already
 
-	began   atomic.Int64 // see learnBeginning; -1 = not known
-	renewed time.Time    // owned by poll
+	began   atomic.Int64 // the topic's partition count when the group began; -1 = not known
+	renewed time.Time    // when renew last subscribed again; only poll's goroutine uses it
 
 	mu          sync.Mutex
 	id          [16]byte // Kafka's id of the topic, as of the latest fetch
@@ -183,7 +183,9 @@ func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 }
 
 // poll fetches records as fast as the partitions have room for them, until the context polling ends. Messages carry the values of ctx.
-// When the stored offsets require reading from another place, untilSeek ends, which interrupts the fetch so that poll can seek.
+//
+// The offsets in the database can require reading from another place, for example after a restore. The context untilSeek then ends and
+// interrupts the fetch. poll calls seek, which moves the partitions to that place.
 func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
@@ -193,7 +195,8 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 		refuse := false
 		if polling.Err() == nil {
 			s.dispatch(ctx, fetches)
-			if untilSeek.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) { // an interrupted poll also blocks rebalances, so seeking is safe
+			if untilSeek.Err() != nil && errors.Is(fetches.Err0(), context.Canceled) {
+				// No rebalance may run during seek. Even an interrupted PollRecords blocks rebalances until AllowRebalance.
 				refuse = s.seek()
 				untilSeek = s.stored.untilSeek(polling)
 			}
@@ -202,10 +205,10 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 		if fetches.IsClientClosed() {
 			return
 		}
-		if refuse {
+		if refuse { // the group has commits from another database, so give up all partitions until these commits are gone
 			s.standBack(polling)
 		}
-		s.renew(polling, fetches)
+		s.renew(polling, fetches) // subscribes again if the client is stuck, for example on a recreated topic
 		if fetches.Err() == nil || !fetches.Empty() {
 			failures = 0
 			continue

@@ -44,8 +44,8 @@ var (
 	eventCountsSQL = numberParameters(eventCountsNamedSQL)
 )
 
-// classified is the result of event_counts.sql for one page of the outbox. Events that need no further check are counted only in the
-// tallies, not in the counts of states.
+// classified is the result of event_counts.sql for one page of the outbox. An event that needs no further check is only added to the
+// tallies. The other events are counted by their state.
 type classified struct {
 	counts
 	staged
@@ -105,8 +105,9 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	// Classify the page again if the earlier records can change the result. They cannot if they only confirm all events of the slice,
-	// because these events already count as found.
+	// Classify the page again if the earlier records can change the result. That is so if they include an event that seemed missing. It
+	// is also so if records were read, but an event of the slice is still unseen. Finding an event of the slice changes nothing, because
+	// it already counts as found.
 	unseen = slices.DeleteFunc(unseen, read.has)
 	if slices.ContainsFunc(missing, read.has) || len(read) > 0 && len(unseen) > 0 {
 		return r.classify(ctx, g)
@@ -120,8 +121,8 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	return found, nil
 }
 
-// covered returns the aggregate types for which the user has configured a Source. Their business operations are counted from the
-// Source, not from the outbox.
+// covered returns the aggregate types for which the user has configured a Source, which reads the user's own data. For these types, the
+// number of business operations comes from the Source, not from the outbox.
 func (r *run) covered() []string {
 	types := []string{}
 	for _, s := range r.config.Sources {

@@ -62,8 +62,8 @@ var (
 //
 // # Watermill's middleware
 //
-// Add Watermill's Retry and PoisonQueue before Dedup, and remove its Deduplicator and InstantAck. In other orders Dedup logs
-// [ErrOrder], and intervenes when it sees that an event would be lost or an effect doubled.
+// Add Watermill's Retry and PoisonQueue before Dedup. Remove Watermill's Deduplicator and InstantAck. Otherwise Dedup logs [ErrOrder]. It
+// also rolls back or returns an error when it sees that an event would be lost or a write doubled. It cannot prevent every such case.
 //
 // Add IgnoreErrors and Duplicator before Dedup too, and leave AckCommandHandlingErrors of cqrs off. Otherwise the writes of a failed or
 // repeated handler are committed. Dedup logs IgnoreErrors and Duplicator if they follow it directly; see also [CheckOrder].

@@ -27,7 +27,7 @@ const (
 	// the next read is a thorough one.
 	thoroughPause = time.Second
 
-	// If a read finds at least manyEvents, the next read is thorough, because a cheap read would probably find too many events.
+	// A cheap read can return only a limited number of events. So after a read that finds at least manyEvents, the next is thorough.
 	manyEvents = 150
 
 	// rereadLogPause is the time between two log lines of logRereading.
@@ -40,7 +40,9 @@ func (s *session) startRead() {
 	if !s.due(&r.statementState) {
 		return
 	}
-	if r.intake == intakeDrained || r.version != s.engine.Version { // the changes of operators must be applied before the next read
+	// Do not read if a session that runs once has read all its events. Also wait while the versions differ. An operator has then changed
+	// something, such as a parked event, and the engine must apply that change first.
+	if r.intake == intakeDrained || r.version != s.engine.Version {
 		if r.intake != intakeFull {
 			s.wakeBy(s.now) // the read stays due
 		}
@@ -50,7 +52,8 @@ func (s *session) startRead() {
 	if !ok {
 		r.intake = intakeFull
 		s.listener.mute(false) // reads also report free shards, so without reads the relay needs notifications
-		// Memory is full. Reads normally show whether an operator has changed something, so ask separately: a change may free memory.
+		// The engine has no free memory, or no shard. Without reads, the relay would not notice the changes of operators. So ask for them
+		// separately, because a change may free memory.
 		if !s.once && s.parking.ready(s.now) && !s.now.Before(r.controlAt) {
 			r.controlAt = s.now.Add(max(s.sub.config.PollInterval, storePause))
 			s.readControl()
@@ -88,7 +91,7 @@ func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	r, now := &s.reads, time.Now()
 	s.sub.timers.Notice(res.LastTimer)
 	if res.FreeShards > r.freeShards {
-		wakeup.Nudge(s.sub.freed) // claim them: the notification about them is missed while the listener is muted
+		wakeup.Nudge(s.sub.freed) // claim the free shards; a muted listener gets no notification about them
 	}
 	r.freeShards = res.FreeShards
 	r.controlAt = now.Add(max(s.sub.config.PollInterval, storePause))
@@ -114,6 +117,7 @@ func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 		return
 	}
 	r.at = now.Add(r.pace.after(found, now, s.sub.config.PollInterval))
+	// While events flow steadily, the relay reads at short intervals anyway, so it turns notifications off.
 	s.listener.mute(r.pace.gathering)
 	if s.once {
 		r.intake = intakeDrained
@@ -250,8 +254,9 @@ func (s *session) announce(ctx context.Context) error {
 	return s.register.Announce(ctx, wakeUpChannel(s.sub.config.Schema), shardsFreed)
 }
 
-// startStore begins to save the frontiers, from which a restarted relay continues. It first saves the lanes, the separate frontiers of
-// topics that cannot be sent to for now. In the other order, a crash between the two writes would skip the events of these topics.
+// startStore begins to save the frontiers, from which a restarted relay continues. A topic that cannot be sent to for now has its own
+// frontier, called a lane. The lanes are saved first. Otherwise, after a crash between the two writes, the relay would skip the events of
+// these topics.
 func (s *session) startStore() {
 	if s.engine.StoreNow() {
 		s.storing.at = s.now

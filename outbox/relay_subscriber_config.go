@@ -35,10 +35,12 @@ type SubscriberConfig struct {
 	// of events every 20 to 35 ms, or every PollInterval if that is shorter. Each read is one query for all shards. The default is 1 s.
 	PollInterval time.Duration
 
-	// DirectURL is an optional connection string, in the form that libpq and pgx accept, for two extra connections. The first
-	// gets notifications, so that the relay reads an event within milliseconds. The second reads and, if its role may, writes
-	// receipts, with prepared statements. While they are down, the relay polls through db, which is only slower.
-	// The second closes after 14 s without events, or after the string's pool_max_conn_idle_time, until events flow again.
+	// DirectURL is an optional connection string, in the form that libpq and pgx accept. With it, the relay opens two extra connections.
+	// While they are down, the relay polls through your pool, which is slower but loses nothing.
+	//
+	// The first connection listens for notifications, so that the relay reads a new event within milliseconds. The second reads events
+	// with prepared statements. It also records which events were sent, if its database role has that right. It closes after 14 s without
+	// events, and reopens when events flow again. To change that time, set pool_max_conn_idle_time in the string.
 	//
 	// Give the address of the server itself, never that of a pooler in transaction mode. The string never appears in logs or
 	// errors. RunOnce does not use it. Write sslmode in it: pgx opens the first connection, and by default allows plain text.

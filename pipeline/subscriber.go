@@ -137,9 +137,9 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 // An acknowledged event is handled again only in these cases:
 //   - The process was killed before the row was stored. In a backlog, many rows are stored together, so up to 100 events of a partition
 //     repeat, or Parallelism + 99. They repeat in order, so your handler can see 1, 2, 3, and then 1, 2, 3 again.
-//   - Another process took the event before the row was stored. This can happen after a freeze or a database outage, when a handler
-//     outlasts a rebalance or a shutdown, or when an operator refills the inbox. If no other process takes the event during an outage,
-//     only the write of the row is repeated.
+//   - Another process took the event before the row was stored. This can happen if the first process froze or could not reach the
+//     database. It can also happen if a handler outlasts a rebalance or a shutdown, or an operator copies missed events into the inbox. A
+//     database outage alone does not repeat the handler: the first process only tries again to store the row.
 //   - A duplicate reached another process at the same time, or arrived after the old row had been deleted.
 //
 // A record is dropped only if it is certainly a duplicate: its topic, event_id and payload all match an inbox row. A record without an

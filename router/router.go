@@ -88,9 +88,12 @@ type Router struct {
 
 // New returns a router. On Kafka or PostgreSQL alone, prefer pipeline.Open. It starts no work before Run. The logger may be nil.
 //
-// Set db.SetMaxIdleConns to the number of events that are handled at the same time. With the default of two, most events open
-// another connection. With db.SetMaxOpenConns, the handlers' transactions leave two connections free: for the relay, for failed
-// events, and for statements that handlers run on db. Set neither on the db of pgxtx.OpenDB: size its pgx pool instead.
+// Set db.SetMaxIdleConns to the number of events that are handled at the same time. By default, database/sql keeps only two idle
+// connections, so most events must open a new one.
+//
+// If you limit the pool with db.SetMaxOpenConns, the handlers' transactions leave two connections free, or one in a pool of two or three.
+// Free connections serve the relay, the storing of failed events, and statements that handlers run on db. If db comes from pgxtx.OpenDB,
+// call neither method: set the size of its pgx pool instead.
 func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Router, error) {
 	if err := config.Validate(); err != nil {
 		return nil, prefixed(fmt.Errorf("invalid Config: %w", err))

@@ -73,8 +73,8 @@ func New[Row any](write Write[Row]) *Gatherer[Row] {
 	return &Gatherer[Row]{write: write, room: make(chan struct{}, maxMembers), writing: make(chan struct{}, 1)}
 }
 
-// Join adds a row to the open group, which is then written by the time due. before is the previous member of the row's key, or nil. If
-// before was left out, Join first waits until it has finished.
+// Join adds a row to the open group, and moves the group's deadline to due if that is earlier. The parameter before is the previous
+// member of the row's key, or nil. If that member was left out, Join first waits until it has finished.
 //
 // Join returns nil if the group has a row with this id already, if before has failed, or if ctx ends.
 func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Member[Row], due time.Time) *Member[Row] {
@@ -84,6 +84,7 @@ func (g *Gatherer[Row]) Join(ctx context.Context, id string, row Row, before *Me
 		return nil
 	}
 	m := &Member[Row]{gatherer: g, finished: make(chan struct{}), row: row}
+	// If m cannot join now, wait until the key's previous member has finished, and try once more.
 	if g.add(m, id, before, due) || before.Await(ctx) && g.add(m, id, nil, due) {
 		return m
 	}
@@ -113,8 +114,9 @@ func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due 
 	return true
 }
 
-// blocks reports whether the key's next member must wait until m has finished. A message that was left out may still fail and block its
-// key. The statement for the next row must run late enough to see this block.
+// blocks reports whether the key's next member must wait until m has finished. That is so if m, or an earlier member of its key, was left
+// out. The message that was left out may still fail and be parked in the inbox. The next row must be inserted after that, so that its
+// statement sees the parked event and does not overtake it.
 func (m *Member[Row]) blocks() bool { return m != nil && (m.fate == leftOut || m.behind) }
 
 // advance moves the group's deadline to due, if due is earlier. The group may be nil.

@@ -4,9 +4,11 @@
 // Partition, which keeps a queue for each key. The workers send them to Config.Output as Watermill messages, and wait for the acks.
 // [Source.Passed] then tells the subscriber which offset it can commit.
 //
-// A slice is several records that a consumer handles in one call (slices.go). A message steps aside when the consumer asks for its
-// key's next message before the ack (delivery.go). A parked event has failed earlier, and is retried from the inbox table. Parked
-// events do not pass through this package, but can share its limits.
+// Terms:
+//   - A slice is several records that a consumer handles in one call (slices.go).
+//   - A message "steps aside" when the consumer asks for the key's next message before it acks this one (delivery.go).
+//   - A parked event has failed earlier, and is retried from the inbox table. It does not pass through this package, but can share its
+//     limits.
 package keyqueue
 
 import (
@@ -64,7 +66,7 @@ type Config struct {
 	// WholePartitions makes one queue of each partition, as Parallelism 1 does. Different partitions still run at the same time.
 	WholePartitions bool
 	// AllPartitions starts one worker for each partition, instead of Parallelism workers in all. Use it with WholePartitions.
-	// Parallelism then only sets the sizes of transport.KeyPosition.Spare and of Shared.
+	// Parallelism then does not limit these workers. It still sets the size of two semaphores: Shared and Workers.spare.
 	AllPartitions bool
 
 	// ResumeDelay is how long records may take to arrive after fetching resumes. A fast partition keeps enough extra records in memory
@@ -80,8 +82,8 @@ type Workers struct {
 	// ready has the queues whose first record is delivered as a single message. sliceable has those whose records can go into a slice,
 	// and is used only with a Taker.
 	ready, sliceable *readyList
-	// aside counts the goroutines that wait for the ack of a message that has stepped aside. These messages hold no worker, so the
-	// semaphore spare limits their further work.
+	// aside counts the goroutines that wait for the ack of a message that has stepped aside. Such a message has no worker. If it needs
+	// more work, the consumer first takes a place in the semaphore spare, which has Parallelism places.
 	aside sync.WaitGroup
 	spare chan struct{}
 
@@ -100,7 +102,7 @@ func NewWorkers(config Config) *Workers {
 	}
 	w.Divide(1)
 	if config.Parallelism > 1 && !config.WholePartitions {
-		config.TopicPermit.Lift()
+		config.TopicPermit.Lift() // keys run at the same time, so parked events need not take turns with fetched records
 	}
 	return w
 }
@@ -151,8 +153,8 @@ func (w *Workers) Wake() {
 	}
 }
 
-// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. If the caller has called
-// TopicPermit.Leave, Release also waits for the handler of a parked event.
+// Release stops the partitions, waits up to timeout for their running handlers, and then drops the partitions. The handler of a parked
+// event may be running too, and hold the TopicPermit. To wait for it as well, call TopicPermit.Leave before Release.
 func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 	for _, p := range partitions {
 		p.stop()

@@ -36,9 +36,11 @@ var (
 	recordsSQL string
 )
 
-// rangeLimit bounds the search for late events in an ordinary read. It is the number of rows that are examined for each transaction
-// that was open in the frontier's snapshot, and for all younger transactions together. If there are more, read_late.sql reads them page
-// by page. A fixed limit keeps PostgreSQL's query plan the same, however large the table is.
+// rangeLimit bounds the search for late events in an ordinary read. The search goes through ranges of transaction ids. Each transaction
+// that was open in the frontier's snapshot is one range, and all younger transactions form one more.
+//
+// The read examines at most rangeLimit rows of each range. If a range reaches the limit, read_late.sql reads the late events page by
+// page. A fixed limit keeps PostgreSQL's query plan the same, however large the table is.
 const rangeLimit = 200
 
 // lateWindow is how many positions a page of late events examines.
@@ -65,12 +67,14 @@ func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 		awaitStandby: requireAnchor(schema, anchor) + postgres.AwaitStandby(schema)}
 }
 
-// Plan returns a function that runs the read that the engine has planned: an ordinary read or, if p has a DrainSnapshot, a page of late
-// events. Plan copies the lanes' frontiers first, so the engine may change them while the read runs.
+// Plan returns a function that runs the read p. An ordinary read returns new and late events. If p has a DrainSnapshot, the read returns
+// only one page of late events. Plan copies the lanes' frontiers first, so the engine may change them while the read runs.
 func (r Reader) Plan(p engine.ReadPlan) func(ctx context.Context) (engine.ReadResult, error) {
 	n := len(p.Lanes)
 	shards, positions, groups, wanted := make([]int64, n), make([]int64, n), make([]int64, n), make([]int64, n)
 	topics, excluded := make([]string, n), make([]string, n)
+	// Lanes with the same snapshot form a group, and share one search for late events. snapshots and highest have each group's snapshot
+	// and highest position. Groups are numbered from 1, like the elements of an SQL array.
 	var snapshots []string
 	var highest []int64
 	group := map[string]int64{}

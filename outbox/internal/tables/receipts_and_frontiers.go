@@ -55,20 +55,24 @@ func NewProgressStore(db *sql.DB, own *Direct, schema, anchor string) ProgressSt
 	}
 }
 
-// directReceipts is the most receipts that are written on the relay's own connection. A larger write goes to the pool: it would delay
-// the next read on the own connection, and the time for planning it matters less.
+// directReceipts is the most receipts that are written on the relay's own connection. A larger write goes to the pool, so that it does
+// not delay the next read. It would also gain little from a prepared statement.
 const directReceipts = 500
 
 // Receipts writes the receipts of acknowledged events. It returns the shards that the relay still owns, and writes nothing in the
 // others.
 //
-// Usually one fast statement, settle.sql, writes them all. The slower settle_each.sql checks each event. It is used for doubtful
-// events, which may have a receipt already, and in shards where the fast statement wrote nothing. It is also used for parked events,
-// which were set aside earlier and have a row in outbox_parked. Do not mix parked and other events in one call.
+// Usually one fast statement, settle.sql, writes them all. The slower settle_each.sql checks each event, and is used for:
+//   - Events that may have a receipt already, because an earlier write got no answer (Item.Doubtful).
+//   - The events of a shard in which the fast statement did not write every receipt.
+//   - Parked events, which were set aside earlier and have a row in outbox_parked.
+//
+// Do not mix parked and other events in one call.
 func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine map[int16]bool, err error) {
 	if slices.ContainsFunc(items, func(i *engine.Item) bool { return i.Parked != nil || i.Doubtful }) {
 		return s.again(ctx, items, func(i *engine.Item) bool { return i.Doubtful })
 	}
+	// mine has the shards that the relay still owns. doubtful has those of them in which settle.sql has left receipts out.
 	mine, doubtful := map[int16]bool{}, map[int16]bool{}
 	args, row := s.settleArgs(items), func(scan postgres.Scan) error {
 		var shard int16
@@ -80,7 +84,7 @@ func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine
 		}
 		return err
 	}
-	var ok, tried bool
+	var ok, tried bool // tried without ok means that the write returned an error, but may have committed
 	if len(items) <= directReceipts {
 		ok, tried = s.direct.write(ctx, s.settle, args, row)
 	}
@@ -252,6 +256,8 @@ func (s ProgressStore) Release(ctx context.Context, shards []engine.TokenFrontie
 	return s.exec(ctx, nil, "release shards", s.releaseShards, shards)
 }
 
+// exec runs query with the tokens and frontiers of the shards. It tries direct first, which may be nil, and then the pool. A shard is
+// "well" if its owner has made progress or has nothing to send.
 func (s ProgressStore) exec(ctx context.Context, direct *Direct, what, query string, of []engine.TokenFrontier) error {
 	if len(of) == 0 {
 		return nil
