@@ -89,3 +89,9 @@ func TestATenantsEventsAreSearchedInSteps(t *testing.T) {
 	require.Contains(t, s.get("search?tenant=acme"), "The search has gone back to")
 	require.Equal(t, 2, strings.Count(s.pages("search?tenant=acme"), `class="id"`))
 }
+
+func TestAProblemRepeatsOnlyTheBeginningOfAnOversizeID(t *testing.T) {
+	t.Parallel()
+	text := newSite(t, 20).expect(http.StatusNotFound, "event?id="+strings.Repeat("x", 10_000), "")
+	require.Regexp(t, `event "x{100}\.\.\.".*Check the id`, text)
+}

@@ -16,6 +16,7 @@ import (
 //
 // publisher must be a pipeline's Publisher or Outbox, or a decorator of one, such as [WithKeys]. WithTx passes tx in each message's
 // context, which other publishers ignore. It does that on copies, so you can use your messages again after the commit.
+// Put WithKeys inside WithTx. Around WithTx, it does not replace a partition_key that a message already has.
 //
 // You commit tx yourself. Roll it back if Publish fails. Publish fails after tx has ended, and returns ErrNoTx if tx is nil.
 // Close does nothing, because other transactions still need publisher.

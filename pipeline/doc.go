@@ -27,7 +27,8 @@
 // These words recur in all packages:
 //   - The outbox is the table into which you write events, in your own transaction. The relay sends them from there to the broker.
 //   - A consumer is a name under which events are handled, like a Kafka consumer group.
-//   - The inbox is the table with one row for each consumer and event. An event that already has a row is a duplicate, or copy.
+//   - The inbox is the table with one row for each consumer and event. If the broker delivers an event that already has a row,
+//     that delivery is a duplicate, or copy.
 //   - An event's effect is what its handler writes in the transaction that inserts the inbox row.
 //   - An event's key is its partition key. Events with the same topic and key stay in order.
 //   - An attempt is one run of a handler. A round is all attempts of one delivery.

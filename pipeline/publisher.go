@@ -7,7 +7,7 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // PoisonQueue, Requeuer and FanIn work with it. Use Outbox where a missing transaction or a repeated id must be an error.
 //
 // If the message's context has a transaction, Publish writes the event in this transaction. It fails if the transaction has already
-// ended. Attach your own transaction with event.InTx, and roll it back if Publish fails.
+// ended. Attach your own transaction with outbox.WithTx, pgxtx.WithTx or event.InTx, and roll it back if Publish fails.
 //
 // Without a transaction in the context, Publish commits all its messages by itself within 10 s, even if their context was cancelled. It
 // uses a connection of the pipeline's pool, and tries another connection if the first breaks. If Publish returns

@@ -2,6 +2,7 @@ package pipeline_test
 
 import (
 	"database/sql"
+	"errors"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/components/forwarder"
@@ -81,7 +82,7 @@ func TestWithTxRefusesNilAndLeavesTheSharedPublisherOpen(t *testing.T) {
 	require.ErrorIs(t, outbox.WithTx(p.Publisher(), nil).Publish("orders", msg), outbox.ErrNoTx)
 	require.ErrorIs(t, pgxtx.WithTx(p.Publisher(), nil).Publish("orders", msg), outbox.ErrNoTx)
 	for _, way := range []string{"outbox", "pgxtx"} {
-		tx := beginWith(t, way, p, p.Outbox())
+		tx := beginWith(t, way, p, failsToClose{p.Outbox()})
 		require.NoError(t, tx.Close())
 		require.NoError(t, tx.Publish("orders", msg))
 		require.Error(t, tx.Publish("orders", nil))
@@ -89,3 +90,7 @@ func TestWithTxRefusesNilAndLeavesTheSharedPublisherOpen(t *testing.T) {
 	}
 	require.Empty(t, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"))
 }
+
+type failsToClose struct{ message.Publisher }
+
+func (failsToClose) Close() error { return errors.New("the shared publisher was closed") }

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // Serve runs the pipeline while your function serve runs, and closes the pipeline after serve has returned. So requests and handlers
@@ -15,9 +16,9 @@ import (
 // If you have neither, pass nil: Serve then runs the pipeline until ctx ends.
 //
 // Serve calls serve at once, so your health checks can answer while the pipeline starts. Call Consume and Listen before Serve.
-// In a short job, end serve with [Pipeline.Flush], which waits until the events are sent.
+// In a short job, end serve with [Pipeline.Flush], which waits until the events are sent. Give that call a deadline.
 //
-// Serve returns the errors of serve, [Pipeline.Close] and [Pipeline.Run], joined. The end of ctx is not an error.
+// Serve returns the errors of serve, [Pipeline.Close] and [Pipeline.Run], joined. It adds no error for the end of ctx.
 // If serve panics, Serve closes the pipeline, logs the pipeline's errors, and lets the panic continue.
 func (p *Pipeline) Serve(ctx context.Context, serve func(context.Context) error) (err error) {
 	if serve == nil {
@@ -30,7 +31,7 @@ func (p *Pipeline) Serve(ctx context.Context, serve func(context.Context) error)
 		defer stop()
 		err := p.Run(context.WithoutCancel(ctx))
 		if wasOpen && errors.Unwrap(err) == ErrClosed { //nolint:errorlint // errors.Is would match any closed part
-			err = nil // serve has returned so soon that Close came before Run
+			err = nil // serve has failed or was stopped so soon that Close came before Run
 		}
 		ended <- err
 	}()
@@ -44,8 +45,19 @@ func (p *Pipeline) Serve(ctx context.Context, serve func(context.Context) error)
 		}
 	}()
 	err = serve(ctx)
-	returned = true
+	if returned = true; err == nil {
+		p.awaitStart(ctx)
+	}
 	return err
+}
+
+// awaitStart keeps a short job from closing the pipeline before Run has begun. Close would then neither send nor log the job's events.
+func (p *Pipeline) awaitStart(ctx context.Context) {
+	select {
+	case <-p.Running():
+	case <-ctx.Done():
+	case <-time.After(5 * time.Second): // Run has begun, and waits for a server
+	}
 }
 
 func awaitEnd(ctx context.Context) error {

@@ -107,3 +107,11 @@ func TestServeReturnsOnlyTheErrorOfAServiceThatCannotStart(t *testing.T) {
 	require.EqualError(t, p.Serve(t.Context(), func(context.Context) error { return errors.New("port in use") }), "port in use")
 	require.ErrorIs(t, p.Serve(t.Context(), nil), pipeline.ErrClosed, "a second call")
 }
+
+func TestServeSendsTheEventsOfAJobThatReturnsAtOnce(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	s.publish("orders", plain(t.Context(), "a"))
+	require.NoError(t, s.Serve(t.Context(), func(context.Context) error { return nil }))
+	require.Equal(t, 1, testkit.Scan[int](t, s.db, "select count(*) from millrace.outbox_log"))
+}

@@ -135,7 +135,7 @@ func (p *Pipeline) Subscriber(name string) (subscriber message.Subscriber, err e
 // holds no database connection while your handler runs. Each event is handled at least once, and later duplicates are dropped.
 //
 // An acknowledged event is handled again only in these cases:
-//   - The process was killed before the row was stored. In a backlog, many rows are stored together, so up to 100 events of a partition
+//   - The process was killed before the row was stored. Rows wait up to 50 ms to share a commit, so up to 100 events of a partition
 //     repeat, or Parallelism + 99. They repeat in order, so your handler can see 1, 2, 3, and then 1, 2, 3 again.
 //   - Another process took the event before the row was stored. This can happen if the first process froze or could not reach the
 //     database. It can also happen if a handler outlasts a rebalance or a shutdown, or an operator copies missed events into the inbox. A

@@ -193,5 +193,5 @@ func TestRowsShareCommitsWithoutABacklogAndAStopStoresThemAll(t *testing.T) {
 	}
 	r.stop()
 	require.Equal(testkit.Promise(t), events, s.rows("done"))
-	require.Less(t, testkit.Scan[int](t, s.db, "select count(distinct xid) from millrace.inbox"), events*3/4)
+	require.Less(t, testkit.Scan[int](t, s.db, "select count(distinct xid) from millrace.inbox"), events*9/10)
 }

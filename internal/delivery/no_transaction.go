@@ -4,7 +4,7 @@ package delivery
 //
 //	ask     no_transaction_ask.go     Is the event new, a certain copy, or blocked? One SELECT also asks for the events behind it.
 //	handle  no_transaction_router.go  The router gets a copy of the message, and answers it. No connection is held meanwhile.
-//	store   no_transaction_rows.go    The inbox row follows the ack. In a backlog, rows share one INSERT.
+//	store   no_transaction_rows.go    The inbox row follows the ack. Rows wait briefly to share one INSERT.
 //
 // no_transaction_memory.go keeps what the inbox does not know yet: that an event is being handled, was nacked, or lacks its row.
 // no_transaction_failure.go decides what follows a nack, and no_transaction_stuck.go shows such events to operators.

@@ -1,5 +1,5 @@
--- An event's rules stay the same. translate compares each character of the topic with up to 65 others, which was a quarter of a row's
--- cost. A session keeps a pattern compiled, and one without a counted repetition is quick. No table is locked.
+-- Checks a topic with a pattern, which is cheaper than translate and gives the same answers.
+-- A session keeps a pattern compiled, and one without a counted repetition is quick. No table is locked.
 
 -- +goose Up
 

@@ -3265,8 +3265,8 @@ $$;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (51, true);
 
--- An event's rules stay the same. translate compares each character of the topic with up to 65 others, which was a quarter of a row's
--- cost. A session keeps a pattern compiled, and one without a counted repetition is quick. No table is locked.
+-- Checks a topic with a pattern, which is cheaper than translate and gives the same answers.
+-- A session keeps a pattern compiled, and one without a counted repetition is quick. No table is locked.
 
 create or replace function "acme_events".outbox_valid(event_id text, topic text, kind text, event_version integer,
                                                    aggregate_type text, aggregate_id text, aggregate_version bigint)

@@ -148,7 +148,7 @@ func findBehind(out *Outflow, in *Inflow) (b behind) {
 		b.stuck = []Concern{{Tone: "bad", Title: who(stuck, "makes", "make") + " no progress; " + lag.waiting(), Link: link("consumers"), Symptoms: lines,
 			lines: each(stuck, "Consumer makes no progress", "lag"), Errors: parkedBy(stuck),
 			Detail:  "A process reads the topic, but finishes no event. Its handler may hang, or its Unmarshaler may keep returning RetryAfter. Read its log.",
-			Outlook: "When the handler returns, or the Unmarshaler stops asking to wait."}}
+			Outlook: "When the handler returns, or the Unmarshaler stops asking to wait. A restart helps only if the handler hangs."}}
 	}
 	return b
 }

@@ -56,7 +56,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 		require.NoError(t, err)
 		got, err := reader.PlanRecent(p)(t.Context())
 		require.NoError(t, err)
-		want.Whole = got.Whole
+		want.Whole = p.CaughtUp && len(want.Items) < rangeLimit
 		want.Snapshot = got.Snapshot // other tests share the server's transaction ids
 		require.Equal(testkit.Promise(t), want, got, "round %d", round)
 		require.Equal(t, 1, got.FreeShards)

@@ -22,7 +22,7 @@ func (j *job) importPlainTables(ctx context.Context) error {
 	if err := j.changeEach(ctx, tables, (*job).importTable); err != nil {
 		return err
 	}
-	remedies := j.report.noteSkipped(all)
+	remedies := j.report.noteSkipped(all, j.include)
 	if len(remedies) > 0 && len(j.report.Problems) == 0 && len(tables) > 0 && !j.confirmation.DryRun {
 		j.report.unfinished = "the plain tables are imported, but some skipped tables may be plain too"
 	}

@@ -184,7 +184,7 @@ func (c catalog) hasCustomOffsets() bool {
 }
 
 // noteSkipped names the skipped tables. It returns what the user must do about those that may be plain.
-func (r *report) noteSkipped(all []choice) (remedies []string) {
+func (r *report) noteSkipped(all []choice, included []string) (remedies []string) {
 	var topics []string
 	for _, c := range all {
 		if c.plain() {
@@ -199,7 +199,7 @@ func (r *report) noteSkipped(all []choice) (remedies []string) {
 		}
 	}
 	if len(topics) > 0 {
-		remedies = append(remedies, "If your handlers read these topics, use --plain-tables --include "+strings.Join(topics, ",")+
+		remedies = append(remedies, "If your handlers read these topics, use --plain-tables --include "+strings.Join(union(included, topics), ",")+
 			". Leave out a forwarder's topic, and import its table with --table and --topic.")
 	}
 	return remedies

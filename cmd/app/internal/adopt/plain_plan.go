@@ -59,7 +59,7 @@ func (j *job) planChosen(ctx context.Context, all []choice) error {
 		return err
 	}
 	j.report.add(planned)
-	remedies := j.report.noteSkipped(all)
+	remedies := j.report.noteSkipped(all, j.include)
 	j.report.Problems = append(j.report.Problems, remedies...)
 	if slices.ContainsFunc(tables, func(s source) bool { return !s.fires }) {
 		j.report.notef("To import the plain tables, run this with the same settings: %s", j.importCommand())

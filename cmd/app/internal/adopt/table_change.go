@@ -297,6 +297,6 @@ func (j *job) handBack(ctx context.Context, s source, topics, imported []string,
 	if s.rules.PlainTopic != "" {
 		readers = "subscribers"
 	}
-	j.report.notef("%d events were moved to %s. Its rows need the old %s.", j.report.Changed, s.quoted, readers)
+	j.report.notef("Table %s is rolled back, and %d events were moved to it. Start the old %s.", s.quoted, j.report.Changed, readers)
 	return nil
 }
