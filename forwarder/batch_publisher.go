@@ -32,13 +32,13 @@ var errNotPublished = errors.New("a middleware returned without publishing the e
 type batchPublisher struct {
 	source   *outbox.Subscriber
 	out      message.Publisher
-	producer Producer // nil if out is not a Producer, or if middlewares need single events
-	wrap     func(message.HandlerFunc) message.HandlerFunc
-	tracer   event.Tracer // may be nil
-	system   string       // for the tracer
+	producer Producer                                      // nil if out is not a Producer, or if middlewares need single events
+	wrap     func(message.HandlerFunc) message.HandlerFunc // puts the user's middlewares around the send of one event
+	tracer   event.Tracer                                  // may be nil
+	system   string                                        // the name of the messaging system, for the tracer
 	logger   watermill.LoggerAdapter
-	move     *moveCheck
-	pack     bool
+	move     *moveCheck // stops a topic whose keys would change partitions after a move from plain Watermill
+	pack     bool       // PackMetadata: send all metadata as one JSON value
 
 	parallelism int // how many keys are sent at the same time; 0 if out is a Producer
 
@@ -131,10 +131,10 @@ func (p *batchPublisher) forwardInOrder(b *outbox.Batch) {
 			close(complete)
 		}
 	})
-	if len(msgs) < b.Len() {
+	if len(msgs) < b.Len() { // an event could not be decoded or packed, and later batches must not overtake it
 		p.refuse(b)
 	}
-	b.Leave()
+	b.Leave() // this batch is queued, so the topic's next batch may start
 	if len(msgs) == 0 {
 		return
 	}
@@ -215,6 +215,7 @@ func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (even
 	})(msg)
 	// Only the broker can acknowledge an event. A failed publish stays failed even if a middleware returns nil.
 	if published != nil {
+		// Only a Producer's errors say whether the event or the broker is at fault. Mark other errors, so that the relay finds that out.
 		if _, explains := p.out.(Producer); !explains || errors.Is(published, errNotPublished) {
 			published = transport.Unexplained(published)
 		}
@@ -223,6 +224,7 @@ func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (even
 	return receipt, guard.Safe(err)
 }
 
+// publish sends one event and waits for the result. Only a Producer reports partition and offset. With other publishers, both are -1.
 func (p *batchPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
 	msg, err := p.outgoing(msg)
 	if err != nil {

@@ -42,11 +42,11 @@ type soleTx struct {
 	dropped bool      // the effect has succeeded, but the driver had closed the connection by then
 
 	// Only a parked event has these.
-	mark  *replayMark
-	row   *takenRow
-	key   recordKey // the key to release; empty if take.sql has released it
-	role  string    // the database role to release it with
-	stale bool      // above read committed: the transaction does not see later commits
+	mark  *replayMark // passes the key's next event to the worker that has delivered this one
+	row   *takenRow   // the result of take.sql, which may have claimed that next event
+	key   recordKey   // the key to release; empty if take.sql has released it
+	role  string      // the database role to release it with
+	stale bool        // above read committed: the transaction does not see later commits
 }
 
 // take writes the event's inbox row, and returns false if the effect must not run. For a new event, it inserts the row. For a parked
@@ -57,7 +57,7 @@ func (t *soleTx) take(due time.Duration) (taken bool, err error) {
 	var returned []byte
 	if !e.Replayed {
 		taken, err = t.insert(due)
-		if taken || err != nil || !e.Returned.Own {
+		if taken || err != nil || !e.Returned.Own { // Own: the message is this consumer's dead letter, put back on its topic
 			return taken, err
 		}
 		hash := sha256.Sum256(e.Payload)
@@ -128,6 +128,7 @@ func (t *soleTx) failed(run *effectRun, err error) error {
 
 // commit releases the key's next event and commits.
 func (t *soleTx) commit(run *effectRun) error {
+	// The transaction is already over: the effect has ended it (idle), or its context has ended.
 	if t.idle || t.ctx.Err() != nil { // here it is certain that no COMMIT was sent; after Commit it is not
 		f, err := t.observe(run, sql.ErrTxDone)
 		if f.Step, f.Tx = failure.Finish, t.rollBack(failure.Ended); f.Tx != failure.Escaped {
@@ -145,11 +146,11 @@ func (t *soleTx) commit(run *effectRun) error {
 	}
 	if err := postgres.Confirmed(t.ctx, t.tx.Commit()); err != nil {
 		if failure.OutcomeUnknown(err) {
-			t.handOver(false)
+			t.handOver(false) // the commit may have succeeded, and with it the claim on the key's next event
 		}
 		return t.judge(notCommitted(err), commitError(err))
 	}
-	t.handOver(true)
+	t.handOver(true) // if take has claimed the key's next event, the same worker gets it
 	if t.stale {
 		t.releaseAfterwards()
 	}
@@ -170,10 +171,10 @@ func (t *soleTx) notSent(run *effectRun) error {
 func (t *soleTx) notReleased(err error) error {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err), Tx: t.rollBack(failure.Usable)}
 	switch {
-	case f.Tx != failure.Usable:
+	case f.Tx != failure.Usable: // the rollback has found the cause
 	case failure.IgnoredError(err):
 		f.Tx = failure.Aborted
-	case postgres.State(err) == "":
+	case postgres.State(err) == "": // no SQLSTATE, so the driver has refused the statement: assume that rows are still open
 		f.Tx = failure.Busy
 	case f.Error == failure.Plain: // the effect's settings may be the cause, and so may missing rights
 		f.Error = failure.Refused
@@ -228,7 +229,7 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 		t.store.reportCommit(t.event)
 		t.handOver(false)
 		t.releaseAfterwards()
-		if f.Step != failure.Effect {
+		if f.Step != failure.Effect { // the effect itself returned nil, and only a later step has failed
 			return nil
 		}
 	case failure.SelfRollback:

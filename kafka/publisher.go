@@ -25,7 +25,7 @@ type Publisher struct {
 	producer   *producer.Producer
 	inspecting chan struct{} // a semaphore that limits how many topics CheckKeys reads at once
 
-	partitionerGiven bool
+	partitionerGiven bool // the user has set a Partitioner, so CheckPartitioner checks nothing
 
 	clusterSlot //nolint:unused // package transport reaches it through a promoted method
 }

@@ -42,11 +42,11 @@ type Subscriber struct {
 	db     *sql.DB
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
-	byRef  bool
+	byRef  bool // each emitted message refers to a batch, instead of containing an event
 	toLog  bool // PostgreSQL is the broker
 	timers *timers.Firer
 
-	brokerCheck func(ctx context.Context, topic string) error // nil = none
+	brokerCheck func(ctx context.Context, topic string) error // see SetBrokerCheck; may be nil
 	freed       chan struct{}                                 // signals that shards are free, so that the relay claims them at once
 
 	closed  context.Context //nolint:containedctx // ends with Close, not with a call
@@ -293,13 +293,13 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 			reconnect(s.closed, s.db)
 		}
 		switch {
-		case postgres.State(err) == postgres.WrongCarrier:
+		case postgres.State(err) == postgres.WrongCarrier: // Debezium sends this outbox's events, so wait until relays do again
 			s.standBy(stop, l.woken())
 		case postgres.State(err) == postgres.WrongBroker:
 			s.outages.refused.Failed(s.logger, wrongBroker, err, nil)
 		case errors.Is(err, ErrLeaseLost), errors.Is(err, tables.ErrAnchor):
 			s.logger.Info("Starting over", watermill.LogFields{"reason": err.Error()})
-		case err != nil && !errors.Is(err, errGaveWay):
+		case err != nil && !errors.Is(err, errGaveWay): // errGaveWay is no database failure: the relay has left its shard to another
 			s.noteDatabase(err, true)
 		}
 		if time.Since(began) > s.config.Lease {

@@ -99,6 +99,7 @@ func newInsertion(topic string, messages []*message.Message, parse parser, maxRe
 	return in, event.Permanent(errors.Join(errs...))
 }
 
+// check validates one message, and returns its row and its size as a Kafka record. It copies the message before any change.
 func check(topic string, msg *message.Message, parse parser, maxRecordBytes int) (stored.Event, int, error) {
 	if d, ok := txcontext.Delay(msg.Context()); ok && msg.Metadata[delay.DelayedForKey] == "" && msg.Metadata[delay.DelayedUntilKey] == "" {
 		msg = msg.Copy()
@@ -110,11 +111,11 @@ func check(topic string, msg *message.Message, parse parser, maxRecordBytes int)
 		identified.Metadata[event.IDKey] = msg.UUID
 		msg = identified
 	}
-	if header.HasCopiedUUID(msg.Metadata, msg.UUID) {
+	if header.HasCopiedUUID(msg.Metadata, msg.UUID) { // the saved UUID was copied from another message, and consumers must not get it
 		msg = msg.Copy()
 		delete(msg.Metadata, event.UUIDKey)
 	}
-	if _, noted := msg.Metadata[header.ReceivedKey]; noted {
+	if _, noted := msg.Metadata[header.ReceivedKey]; noted { // this note is only for a handler's own process, and is not stored
 		msg = msg.Copy()
 		delete(msg.Metadata, header.ReceivedKey)
 	}

@@ -97,7 +97,8 @@ type homeSlot = nesting.Home //nolint:unused // as its field
 // seriesSlot holds the recurring events of the router that made the publisher. Only package series can read it.
 type seriesSlot = series.Slot //nolint:unused // as its field
 
-// lenientSlot holds the calls of a pipeline's Publisher. Only package lenient can read it.
+// lenientSlot holds the writer that a pipeline's Publisher uses, which also accepts metadata that does not fit its column. Only package
+// lenient can read it.
 type lenientSlot = lenient.Slot
 
 var _ message.Publisher = (*ContextPublisher)(nil)

@@ -21,8 +21,9 @@ import (
 var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its message has lost the router's context: "+
 	"pass on the original message instead of msg.Copy()", event.ErrNotAttempted)
 
-// chain returns the middleware that installs the consumer's core around the handler of a topic. Watermill calls it when the handler
-// starts, so it has every Observer. keyQueues says whether the topic's subscriber has key queues.
+// chain returns the middleware that installs the consumer's core around the handler of a topic. Watermill calls this middleware only when
+// the handler starts, so the core also gets each Observer that was added after the consumer. keyQueues says whether the messages come
+// directly from package keyqueue: see delivery.Config.
 func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		h = wrap(h, c.inner)
@@ -37,7 +38,7 @@ func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.Handle
 			if invalid != nil { // a bad configuration is no event's fault, so the error must not make dead letters
 				return nil, fmt.Errorf("router: %w: %w", inbox.ErrInfrastructure, invalid)
 			}
-			copied := message.HandlerNameFromCtx(msg.Context()) == ""
+			copied := message.HandlerNameFromCtx(msg.Context()) == "" // earlier middleware has dropped the context, as msg.Copy does
 			err := core.Handle(msg)
 			if err == nil && copied && isNacked(msg) { // only a copy was nacked, so after nil the router would ack the original
 				err = errCopied
@@ -57,7 +58,7 @@ func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.Handle
 
 // withIDs puts the middleware in front of h that gives an event_id to the records of other producers.
 func (r *Router) withIDs(c *consumer, h message.HandlerFunc) message.HandlerFunc {
-	if r.mounted {
+	if r.mounted { // the handlers are on a Watermill router that the user runs
 		h = middleware.IDFromUUID(h)
 	}
 	if c.debezium {

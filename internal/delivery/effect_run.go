@@ -23,9 +23,9 @@ type effectRun struct {
 	effect   *Effect
 	delivery *Delivery
 	event    inbox.Event
-	arrived  arrival
+	arrived  arrival          // the message's UUID, metadata and payload before the attempt, for restore
 	metadata message.Metadata // each run gets a copy
-	nacked   bool
+	nacked   bool             // the handler has called Nack on the message
 
 	published atomic.Bool // the latest run has written to the outbox
 }
@@ -85,6 +85,7 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	follow := r.effect.followUps(r.event.Consumer, inherited, again)
 	r.published.Store(false)
 	defer r.notePublished()
+	// The outbox calls this function for each event that is published in tx, until followup.End.
 	followup.Begin(tx, func(topic string, msg *message.Message) {
 		if r.published.Store(true); follow != nil {
 			follow.complete(topic, msg)

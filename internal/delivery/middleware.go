@@ -37,8 +37,8 @@ type Middleware struct {
 	released     atomic.Bool // Hold has returned an error, which a PoisonQueue may have turned into an ack
 
 	mu   sync.Mutex
-	held []string // the event_ids of the messages in Hold
-	sent map[sentEvent]int
+	held []string          // the event_ids of the messages in Hold
+	sent map[sentEvent]int // counts the messages sent to a router, so that HasNoTransaction can identify one without its context
 }
 
 // NewMiddleware returns a Middleware. Closing the channel ends the wait of the messages in Hold.
@@ -77,7 +77,7 @@ func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFu
 	switch {
 	case state.inTransaction():
 		return next(msg) // Middleware was added twice
-	case !state.underMiddleware.Load() && state.running.Load() > 0:
+	case !state.underMiddleware.Load() && state.running.Load() > 0: // a separate Dedup or DeadLetter runs around this Middleware
 		return nil, state.refuse(&d, errSecondChain)
 	}
 	state.underMiddleware.Store(true)

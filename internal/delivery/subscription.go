@@ -57,10 +57,10 @@ type Subscription struct {
 	script     transport.Scripted // nil outside the test kit
 	settler    *Settler
 	middleware *Middleware
-	firstStage firstStageRows
+	firstStage firstStageRows // finds the inbox rows that the consumer wrote while it had NoTransaction
 
-	compared                                 sync.Once
-	undelivered, unrecorded, panics, misfits outage.Log
+	compared                                 sync.Once  // runs compareNames for the first message
+	undelivered, unrecorded, panics, misfits outage.Log // each limits how often one kind of failure is logged
 }
 
 // NewSubscription returns the Subscription for a topic. broker is the subscriber that delivers the topic's new events.
@@ -93,7 +93,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		msg.Nack()
 		return
 	}
-	if KnownByUUID(msg) {
+	if KnownByUUID(msg) { // it has no event_id of its own: use its UUID, or the id under which NoTransaction has recorded it
 		if err := s.chooseID(msg); err != nil {
 			if !isStop(ctx, err) {
 				s.config.Outage.Notice(err)
@@ -106,6 +106,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	sent := msg.Copy()
 	state := &messageState{subscription: s, delivered: msg, sent: sent, returned: make(chan struct{}, 1)}
+	// If the handler must get one event at a time, wait for this event's turn here. A later wait would use up the router's Timeout.
 	endReservation, err := state.reserveTopicPermit(ctx, claimed)
 	if err != nil {
 		msg.Nack()
@@ -113,6 +114,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	defer endReservation()
 	sent.SetContext(context.WithValue(ctx, messageStateKey{}, state))
+	// Count the message until it reaches the middleware. If it loses its context on the way, the count shows that it needs a transaction.
 	state.counted = sentEvent{msg.Metadata[event.IDKey], true}
 	s.middleware.count(state.counted, 1)
 	defer state.arrive()
@@ -124,9 +126,11 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	select {
 	case <-sent.Acked():
-		if !state.awaitMiddleware(gone) {
+		if !state.awaitMiddleware(gone) { // a handler that calls Ack itself has not committed yet
 			return
 		}
+		// An ack for an event that the inbox has recorded is always passed on. Any other ack becomes a nack if the delivery was
+		// interrupted, because middleware such as PoisonQueue may have turned the interruption's error into this ack.
 		interrupted := ctx.Err() != nil || state.interrupted.Load() || s.middleware.released.Load()
 		if state.recorded.Load() || !interrupted && s.settleUnrecorded(msg) {
 			msg.Ack()

@@ -1,5 +1,9 @@
 package publishing
 
+// This file handles a Publish whose messages carry no transaction. Usually it sends one INSERT without BEGIN and COMMIT, which saves two
+// round trips. If the answer is lost, it repeats the INSERT with the same event_ids, so that no event is stored twice. Where a single
+// statement is not safe, it uses an ordinary transaction. docs/decisions/0055-a-publish-is-one-statement.md lists those cases.
+
 import (
 	"context"
 	"database/sql"
@@ -18,28 +22,32 @@ import (
 )
 
 const (
-	// maxTries limits the tries of one Publish. Each try also skips the pool's broken connections.
+	// maxTries limits the tries of one Publish. Skipping a broken connection of the pool, or waiting for a full server, uses up no try.
 	maxTries = 3
 
-	// maxListBytes limits the payloads of a list that commits in one statement. For a larger one, BEGIN and COMMIT hardly count.
+	// maxListBytes limits the total payload of several messages that commit in one statement. A larger list gets a transaction, because
+	// BEGIN and COMMIT add little to the time that it takes.
 	maxListBytes = 1 << 20
 )
 
-// ownCommit is a Publish without a transaction of the caller's.
+// ownCommit is the state of a Publish that must commit by itself, because its messages carry no transaction.
 type ownCommit struct {
 	*Publisher
 	topic    string
 	messages []*message.Message
 
-	session postgres.Autocommit
-	drafts  []*draft // nil if the messages need a transaction; they keep their ids from try to try
+	session postgres.Autocommit // stands in for a transaction in the drafts' contexts; each of its statements commits by itself
+	drafts  []*draft            // nil if the messages need a transaction; they keep their ids from try to try
 
-	connected bool // in any try
+	connected bool // at least one try has got a connection for the write; explain uses this to name the cause of a timeout
 	doubtful  bool // a statement has failed, but it may have committed, or may still commit
 }
 
-// commit writes all messages or none. Like a broker's publisher, it ignores that a request was cancelled, and outlasts a lost
-// connection and a full server. It gives up at once if the database is away, or if the answer to a COMMIT is lost.
+// commit writes all messages or none, within postgres.SettleTimeout. Like a broker's publisher, it continues even if the messages'
+// context is cancelled.
+//
+// It tries again after a lost connection, and while the server has no free connection. It gives up at once if the database is unreachable
+// or read-only. It also gives up if the answer to a COMMIT is lost, because another transaction could store the events twice.
 func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	ctx, cancel := context.WithTimeout(txcontext.Without(context.WithoutCancel(messages[0].Context())), postgres.SettleTimeout)
 	defer cancel()
@@ -59,15 +67,20 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	}
 }
 
-// isAway closes the pool's broken connections, and reports whether another try would be in vain.
+// isAway closes the pool's broken connections, and reports whether the database is unreachable or read-only. Another try would then be
+// useless. A server that only lacks a free connection does not count as away.
 func (p *Publisher) isAway(ctx context.Context) bool {
 	err := outbox.Reconnect(ctx, p.db)
 	return err != nil && !postgres.IsFull(err)
 }
 
-// forOneStatement returns the drafts, or nil unless one INSERT can write them all. A conflict would split a list, and a poison copy
-// holds a lock against erasure from an earlier statement. A caller can ask outbox.Lookup about a chosen id, and a delayed INSERT must
-// not overturn that answer.
+// forOneStatement prepares the messages for a single INSERT without a transaction. It returns nil if they need a transaction:
+//   - The list has too many messages or bytes.
+//   - A message may be a poison copy (poison.go). An earlier statement then takes a lock against erasure, which must last until the
+//     commit.
+//   - The caller has chosen an event_id. After a failure, the caller can ask outbox.Lookup whether this id was stored. An INSERT that
+//     reaches the server late could commit after the answer "no".
+//   - One of several messages may conflict with a stored event. A conflict would split the list into several statements.
 func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 	if len(c.messages) > outbox.DefaultMaxRows {
 		return nil
@@ -87,6 +100,7 @@ func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 	return drafts
 }
 
+// try writes the messages with a single statement if both they and the pool allow that, and otherwise in a transaction.
 func (c *ownCommit) try(ctx context.Context) error {
 	if err := c.askPool(ctx); err != nil {
 		return err
@@ -96,11 +110,17 @@ func (c *ownCommit) try(ctx context.Context) error {
 	}
 	return postgres.OnConn(ctx, c.db, func(ctx context.Context, conn *sql.Conn) error {
 		c.connected, c.session.Conn = true, conn
+		// The statement is safe to repeat. Repeat does so after a serialization failure. If pgx has lost the connection, LostWhileIdle
+		// makes OnConn take another.
 		return postgres.LostWhileIdle(ctx, conn, postgres.Repeat(ctx, postgres.DefaultAttempts, func() error { return c.inOneStatement(ctx) }))
 	})
 }
 
-// askPool sets needsBegin. The first answer stays, because a transaction would repeat a doubtful statement under other ids.
+// askPool finds out whether the pool needs a transaction even for a single INSERT, as lib/pq does behind a pooler. It stores the answer
+// in needsBegin.
+//
+// The first answer is never replaced. Otherwise a Publish could switch to a transaction after an INSERT with an unknown outcome. The
+// transaction would choose new ids, and so could store the events twice.
 func (p *Publisher) askPool(ctx context.Context) error {
 	if p.needsBegin.Load() != nil {
 		return nil
@@ -114,6 +134,7 @@ func (p *Publisher) askPool(ctx context.Context) error {
 	})
 }
 
+// inTransaction writes the messages in the transaction that ctx carries. Each call starts from fresh copies, and so makes new random ids.
 func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 	c.connected = true
 	copies := make([]*message.Message, len(c.messages))
@@ -123,15 +144,19 @@ func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 	return postgres.MarkLost(c.write(c.topic, copies))
 }
 
-// inOneStatement is safe to repeat, even while the server still runs an earlier try: the primary key makes the slower INSERT wait for
-// the other, and refuses it if that commits. The outbox's trigger makes the commit durable.
+// inOneStatement writes the drafts with an INSERT that commits by itself. The outbox's trigger makes the commit durable.
+//
+// It is safe to repeat, even while the server still runs an earlier try, because all tries use the same ids. The primary key makes the
+// slower INSERT wait for the faster one, and refuses the slower one if the faster one commits.
 func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	if err := c.place(c.topic, c.drafts...); err != nil {
 		return err
 	}
 	err := c.insert(c.topic, c.drafts)
-	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) { // nobody else has these random ids
-		// The earlier try may have committed on the primary alone: a cancel or a kill ends its wait for the standby.
+	// Nobody else has these random ids, so a conflict means that an earlier try has stored the events.
+	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) {
+		// That try may have committed only on the primary: if its statement was cancelled or its session killed, it stopped waiting for
+		// the synchronous standby. So wait for the standby before reporting success.
 		_, err = c.session.Exec(ctx, postgres.AwaitStandby(c.schema))
 	}
 	if err = postgres.Confirmed(ctx, err); err == nil {
@@ -141,7 +166,7 @@ func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	return err
 }
 
-// explain adds to the last try's error what the caller must know.
+// explain adds two facts to the last try's error, where they apply: that the events may have committed, and why the time ran out.
 func (c *ownCommit) explain(ctx context.Context, err error) error {
 	if c.doubtful {
 		err = fmt.Errorf("%w: %w", outbox.ErrOutcomeUnknown, err)
@@ -161,7 +186,8 @@ func (c *ownCommit) explain(ctx context.Context, err error) error {
 	return fmt.Errorf("a Publish without a transaction has %s, and PostgreSQL took longer: %w", postgres.SettleTimeout, err)
 }
 
-// copyInto returns a copy of msg whose context has the end and the transaction of ctx.
+// copyInto returns a copy of msg whose context has the deadline, the cancellation and the transaction of ctx. Other values, such as the
+// trace, still come from the context of msg.
 func copyInto(ctx context.Context, msg *message.Message) *message.Message {
 	return copyWith(txcontext.WithValuesOf(ctx, msg.Context()), msg)
 }

@@ -19,17 +19,19 @@ import (
 //go:embed sql/unsent.sql
 var unsentSQL string
 
-// flushPause is the shortest time between two questions of Flush.
+// flushPause is the shortest pause between two queries of Flush.
 const flushPause = 50 * time.Millisecond
 
 var errUnsent = errors.New(`they stay in the outbox for the next relay that runs; "millrace relay status" shows why they wait`)
 
-// recent knows when each topic was published to. Unlike a list of ids, that does not grow with the events.
+// recent records when this Publisher first and last wrote to each topic. Flush finds the events by these times, because a list of their
+// ids would grow with every event.
 type recent struct {
 	mu     sync.Mutex
 	topics map[string]period
 }
 
+// period lasts from the start of a topic's first Publish to the end of its latest.
 type period struct{ first, last time.Time }
 
 // note records a Publish that has just written its events.
@@ -54,7 +56,7 @@ func (r *recent) all() map[string]period {
 // backlog counts the unsent events of a topic.
 type backlog struct {
 	topic           string
-	waiting, parked int64
+	waiting, parked int64 // waiting events still need a relay; parked events were set aside by a relay, and Flush only logs them
 }
 
 // Flush waits until relays have sent or parked the events that were published before the call, or until ctx ends. It logs what
@@ -68,7 +70,8 @@ func (p *Publisher) Flush(ctx context.Context) {
 		asked := time.Now()
 		remaining, err := p.unsent(ctx, topics)
 		done := err == nil && !slices.ContainsFunc(remaining, func(b backlog) bool { return b.waiting > 0 })
-		if !done && backoff.Sleep(ctx, max(flushPause, time.Since(asked))) == nil { // a long backlog takes long to count
+		// Counting a long backlog is slow. To limit the load on the database, pause at least as long as the query took.
+		if !done && backoff.Sleep(ctx, max(flushPause, time.Since(asked))) == nil {
 			continue
 		}
 		if err != nil {
@@ -82,7 +85,8 @@ func (p *Publisher) Flush(ctx context.Context) {
 	}
 }
 
-// unsent passes ages instead of times, because the database has another clock. It outlasts ctx a little, so that Flush has a result.
+// unsent returns the backlog of each topic that has one. It gives the query ages instead of times, because the database's clock may
+// differ from ours. The query may continue briefly after ctx ends, so that Flush still has a result to log.
 func (p *Publisher) unsent(ctx context.Context, topics map[string]period) ([]backlog, error) {
 	ctx, end := postgres.Outlast(ctx, postgres.LastWords)
 	defer end()
@@ -92,7 +96,7 @@ func (p *Publisher) unsent(ctx context.Context, topics map[string]period) ([]bac
 	)
 	for topic, used := range topics {
 		names = append(names, topic)
-		first = append(first, (time.Since(used.first) + time.Second).Microseconds()) // the question takes time to arrive
+		first = append(first, (time.Since(used.first) + time.Second).Microseconds()) // a second more, as the query takes time to arrive
 		last = append(last, time.Since(used.last).Microseconds())
 	}
 	return postgres.CollectPlanned(ctx, p.db, postgres.Uncompiled, func(b *backlog) []any { return []any{&b.topic, &b.waiting, &b.parked} },

@@ -16,8 +16,11 @@ import (
 //go:embed sql/place.sql
 var placeSQL string
 
-// place keeps the order of events without a key. The outbox gives such an event the shard of its id, and a relay sends each shard in
-// order. So place changes the end of each new id until it falls into the topic's shard.
+// place keeps a topic's events without a partition key in order, by putting them all into one shard. A shard is a part of the outbox, and
+// a relay sends each shard in order.
+//
+// The outbox chooses the shard of such an event by a hash of its event_id. So place changes the last 12 digits of each id until the id
+// hashes to the same shard as the topic's name. It never changes an id that the caller has chosen.
 func (p *Publisher) place(topic string, drafts ...*draft) error {
 	var keyless []*draft
 	for _, d := range drafts {
@@ -25,7 +28,8 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 			keyless = append(keyless, d)
 		}
 	}
-	if len(keyless) == 0 || !postgres.IsText(topic) { // the outbox refuses such a topic without aborting the transaction
+	// A topic that is not valid text would fail the query below, and abort the transaction. The outbox refuses it later, without SQL.
+	if len(keyless) == 0 || !postgres.IsText(topic) {
 		return nil
 	}
 	ctx := keyless[0].Context()

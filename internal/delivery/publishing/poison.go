@@ -1,5 +1,11 @@
 package publishing
 
+// This file lets erasure, the removal of an event's content on request, find the copies of that event.
+//
+// Watermill's PoisonQueue publishes a failed message again on another topic, and a Requeuer may publish it back. Each such message is a
+// "poison copy": a new event with the content of the event that failed first, its "original". So each copy is linked to its original, and
+// a copy of an erased event is not written. internal/format/header/poison.go describes the metadata keys.
+
 import (
 	"cmp"
 	"crypto/sha256"
@@ -13,18 +19,23 @@ import (
 )
 
 const (
-	// erasedSQL also makes a later erasure wait for this transaction, so that it sees the copy.
-	erasedSQL      = `select count(*) from {{schema}}.erased(array[$1::text, $2::text])`
+	// erasedSQL counts the erased events among two ids. It also makes a later erasure wait for this transaction, so that the erasure sees
+	// the new copy.
+	erasedSQL = `select count(*) from {{schema}}.erased(array[$1::text, $2::text])`
+	// samePayloadSQL counts the stored events, among two ids, whose payload has the hash $3. An erased event matches every hash.
 	samePayloadSQL = `select count(*) from {{schema}}.written_before(array[$1::text, $2::text], array[$3::text, $3::text]) where not differs`
 	listCopySQL    = `insert into {{schema}}.outbox_copy (id_prefix, original) values ($1::text, $2::text) on conflict do nothing`
 )
 
-// findOriginal sets the draft's original if it is a poison copy, and reports whether that event or the received copy is erased.
+// findOriginal sets d.original if the draft is a poison copy. It reports whether the draft's content is erased: either in the original,
+// or in the received event whose event_id the draft still has.
 //
-// A follow-up with copied metadata has the marks of a poison copy too. It differs in both UUID and payload.
+// Metadata alone does not prove a copy. A handler may copy a poison copy's metadata into a new event of its own, a follow-up.
+// findOriginal recognises a follow-up by its different UUID and different payload.
 func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error) {
 	original := markedOriginal(d)
 	inherits := d.Metadata[header.PoisonedIDKey] != "" || d.Metadata[header.FollowUpKey] != ""
+	// These keys describe the message that the metadata came from. They are set again if they also apply to the draft.
 	delete(d.Metadata, header.FollowUpKey)
 	delete(d.Metadata, header.PoisonedIDKey)
 	delete(d.Metadata, header.CopyPrefixKey)
@@ -35,11 +46,13 @@ func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error
 	if err != nil {
 		return false, err
 	}
-	if header.HasCopiedUUID(d.Metadata, d.UUID) {
+	if header.HasCopiedUUID(d.Metadata, d.UUID) { // the UUID differs from that of the received message, so the payload decides
 		hash := fmt.Sprintf("%x", sha256.Sum256(d.Payload))
 		same, err := queryNumber(d.Context(), postgres.Statement(samePayloadSQL, p.schema), original, d.id(), hash)
-		if err != nil || same == 0 || erasures > 0 { // no payload differs from an erased one
-			if inherits { // otherwise the caller has set the marks itself, as a poison queue that wraps its messages does
+		if err != nil || same == 0 || erasures > 0 { // after an erasure, every payload matches, so a match proves nothing
+			// The draft counts as a follow-up. If it has inherited Millrace's keys, mark it as no poison message. Otherwise the caller
+			// has set PoisonQueue's keys on purpose, as a poison queue that wraps its messages does.
+			if inherits {
 				d.Metadata[header.FollowUpKey] = topic
 			}
 			return false, err
@@ -49,13 +62,14 @@ func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error
 	return erasures > 0, nil
 }
 
-// markedOriginal returns the event that the draft is a poison copy of, going by its metadata, or "".
+// markedOriginal returns the event_id of the draft's original, judging by the metadata alone. It returns "" if the draft is no poison
+// copy, if an id is unusable, or if the draft is one of Millrace's dead-letter records.
 func markedOriginal(d *draft) string {
 	original := d.Metadata[header.PoisonedIDKey]
-	if d.id() != "" { // a requeuer may delete it
+	if d.id() != "" { // a requeuer may have deleted the event_id; if not, check that the link belongs to this id
 		original = header.OriginalOf(d.id(), d.Metadata.Get)
 	}
-	if header.WasPoisoned(d.Metadata) {
+	if header.WasPoisoned(d.Metadata) { // the first copy has no link yet, and still has the original's event_id
 		original = cmp.Or(original, d.id())
 	}
 	if original == "" || event.ValidateID(original) != nil || !postgres.IsText(d.id()) || delivery.DeadLetterPrefix(d.Metadata) != "" {
@@ -64,7 +78,8 @@ func markedOriginal(d *draft) string {
 	return original
 }
 
-// link makes a poison copy name its original, in its metadata and in its id. That id must be a new UUID.
+// link records a poison copy's original in the copy's metadata. It also gives the copy's event_id a prefix that is computed from the
+// original, so that erasure finds the copy by the primary key. The draft's event_id must be a new UUID before the call.
 func (d *draft) link() {
 	if d.original != "" {
 		d.Metadata[header.PoisonedIDKey], d.Metadata[event.IDKey] = d.original, header.CopyID(d.original, d.id())
@@ -72,7 +87,8 @@ func (d *draft) link() {
 	}
 }
 
-// linkDerived lists a poison copy with a derived id in outbox_copy, because that id does not name the original.
+// linkDerived records a poison copy in the table outbox_copy if its id is derived. A derived id lacks the prefix that link sets, so
+// erasure needs this row to find the copy.
 func (p *Publisher) linkDerived(d *draft) error {
 	if d.origin != derived || d.original == "" {
 		return nil

@@ -1,7 +1,15 @@
-// Package publishing is the publisher for code that was written for a broker. Publisher of package pipeline states its rules.
+// Package publishing implements a pipeline's Publisher, which lets code that was written for a broker write to the outbox. Publisher of
+// package pipeline states its rules.
 //
-// It removes each reason why the outbox would refuse a message: it finds a transaction, gives each
-// event an id, and encodes the bytes that PostgreSQL cannot store.
+// The outbox's own publishers refuse some messages that a broker would take. So this package commits by itself if there is no
+// transaction, gives each event a usable id, and encodes the bytes that PostgreSQL cannot store.
+//
+// Begin with Publisher.Publish. The other files have these tasks:
+//   - write.go chooses each event's id, inserts the rows, and resolves conflicts with stored events.
+//   - commit.go commits the messages that have no transaction.
+//   - order.go keeps events without a partition key in order.
+//   - poison.go links the messages of Watermill's PoisonQueue to the events that failed.
+//   - flush.go waits at shutdown until the published events are sent.
 package publishing
 
 import (
@@ -27,17 +35,17 @@ import (
 
 var errEnded = fmt.Errorf("the message's context is that of a function that has returned: %w", sql.ErrTxDone)
 
-// Publisher is safe for concurrent use.
+// Publisher is a message.Publisher that writes to the outbox. It is safe for concurrent use.
 type Publisher struct {
 	db     *sql.DB
-	outbox lenient.Writer
+	outbox lenient.Writer // also accepts metadata that does not fit its column, such as an event_version of "v2"
 	schema string
 	logger watermill.LoggerAdapter
 
-	shards     atomic.Int64         // 0 until it is read
-	needsBegin atomic.Pointer[bool] // nil until the pool is asked
-	replaced   sync.Once            // logs a chosen id that could not stay
-	recent     recent
+	shards     atomic.Int64         // the number of the outbox's shards; 0 until countShards has read it
+	needsBegin atomic.Pointer[bool] // whether even a single INSERT needs BEGIN and COMMIT on db; nil until askPool has found out
+	replaced   sync.Once            // lets replaceID log only the first event_id that it replaces
+	recent     recent               // tells Flush which topics to wait for
 }
 
 // New returns a publisher that writes to the outbox in that schema of db.
@@ -45,7 +53,8 @@ func New(db *sql.DB, to *outbox.ContextPublisher, schema string, logger watermil
 	return &Publisher{db: db, outbox: lenient.WriterOf(to), schema: schema, logger: logger}
 }
 
-// Publish writes the messages in order, and does not change them.
+// Publish writes the messages in order, and does not change them. Watermill's forwarder.NewPublisher wraps each message and its topic in
+// an envelope. Publish opens such an envelope, and writes the message inside to its real topic.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	destination, opened, err := envelope.OpenAll(topic, messages)
 	if i := slices.Index(messages, nil); i >= 0 {
@@ -64,8 +73,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// dropLentUUIDs restores an empty UUID. Opening an envelope gives content without a UUID the envelope's random one, which only the
-// strict publishers need.
+// dropLentUUIDs empties the UUID of each message that had none inside its envelope. envelope.OpenAll has given such a message the
+// envelope's random UUID. Only the outbox's own publishers need that, because they use the UUID as the default event_id.
 func dropLentUUIDs(opened, messages []*message.Message) {
 	for i, content := range opened {
 		if content != messages[i] && content.UUID == messages[i].UUID {
@@ -77,7 +86,8 @@ func dropLentUUIDs(opened, messages []*message.Message) {
 // Close does nothing. A Watermill router closes the publisher of each handler that ends, and the other users must continue.
 func (*Publisher) Close() error { return nil }
 
-// ReplacesKeys makes the function of outbox.WithKeys decide also for a message that has a key.
+// ReplacesKeys is a marker that outbox.WithKeys looks for. WithKeys then calls its key function for every message, even for a message
+// that already has a partition key.
 func (*Publisher) ReplacesKeys() {}
 
 // publish writes consecutive messages together if they have the same transaction, or none.
@@ -101,7 +111,7 @@ func (p *Publisher) publish(topic string, messages []*message.Message) error {
 	return nil
 }
 
-// join writes in the messages' transaction.
+// join writes the messages in the transaction that their contexts carry. It does not commit.
 func (p *Publisher) join(topic string, messages []*message.Message) error {
 	copies := make([]*message.Message, len(messages))
 	for i, msg := range messages {
@@ -121,8 +131,8 @@ func copyWith(ctx context.Context, msg *message.Message) *message.Message {
 	return c
 }
 
-// hasEnded reports whether Millrace has begun the context's transaction for a function that has returned. The driver cannot always
-// tell: in a batch, the transaction stays open for other events.
+// hasEnded reports whether ctx is used too late: Millrace began its transaction for a function, such as a handler, and this function has
+// returned. The driver cannot always detect the mistake, because the transaction of a batch stays open for other events.
 func hasEnded(ctx context.Context) bool {
 	scope := txcontext.ScopeOf(ctx)
 	for scope != nil && scope.Outer != nil {
@@ -133,4 +143,5 @@ func hasEnded(ctx context.Context) bool {
 
 func txOf(msg *message.Message) txcontext.Tx { return txcontext.From(msg.Context()) }
 
+// same reports whether a and b are the same transaction, or are both absent.
 func same(a, b txcontext.Tx) bool { return a.Exists() == b.Exists() && (!a.Exists() || a.Same(b)) }

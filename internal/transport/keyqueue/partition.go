@@ -30,20 +30,20 @@ type Partition struct {
 	gone     chan struct{}   // closed: acks and nacks are ignored
 
 	mu      sync.Mutex
-	stopped bool
-	dropped bool
+	stopped bool          // stopping is closed
+	dropped bool          // gone is closed
 	active  int           // messages that are being delivered and have no ack or nack yet
 	idle    chan struct{} // closed after stop, once no message is active
 	queues  map[queueKey]*queue
 	prefix  []*pending // all records from the first unhandled one on, in offset order
 	open    int        // number of unhandled records in prefix
 	bytes   int64      // size of the unhandled records
-	full    bool
-	unpause func() // resumes fetching; nil unless fetching is paused
-	stock   stock
-	window  window
-	listed  int      // how many of the queues are in Workers.ready
-	standby []*queue // queues that wait for a place in Workers.ready: see makeReady
+	full    bool       // a memory limit was reached, and there is not enough room again yet (room.go)
+	unpause func()     // resumes fetching; nil unless fetching is paused
+	stock   stock      // raises the limit of records for fast handlers (room.go)
+	window  window     // limits which records the first slices may take (slices_window.go)
+	listed  int        // how many of the queues are in Workers.ready
+	standby []*queue   // queues that wait for a place in Workers.ready: see makeReady
 
 	lastAside transport.Aside // the latest message that has stepped aside; nil after hurry
 	crowding  crowding
@@ -56,7 +56,7 @@ type pending struct {
 	size    int64
 	since   time.Time // its timestamp, or when it was read
 	fetched time.Time
-	alone   bool // the consumer did not handle it in a slice, so it is delivered as a single message
+	alone   bool // a slice has left it out, or it got no ack after stepping aside; it is delivered as a single message
 }
 
 // NewPartition returns a partition whose messages carry the values of ctx. End it with Release, or with Drop.
@@ -90,7 +90,7 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 	for record := range records {
 		r := &pending{Position: record.Position, record: record.Content, size: record.Size, since: record.Time, fetched: now}
 		p.prefix = append(p.prefix, r)
-		if r.handled() {
+		if r.handled() { // a record without Content needs no delivery, and only moves the offset
 			continue
 		}
 		if record.Time.UnixMilli() <= 0 {
@@ -194,7 +194,7 @@ func (p *Partition) end(q *queue, verdict outcome) {
 	case refused:
 		q.refused = true
 		p.proceed(q)
-	case undelivered:
+	case undelivered: // the partition is stopping, so the record stays unhandled for its next owner
 	}
 }
 

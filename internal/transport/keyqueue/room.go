@@ -5,8 +5,8 @@ package keyqueue
 
 import "time"
 
-// maxUncommitted is how many handled records may wait behind an unhandled record before fetching pauses. It limits how many
-// records are delivered again after a crash.
+// maxUncommitted is how many records, handled or not, a partition may have from its first unhandled record on. Fetching then pauses. This
+// limits how many records are delivered again after a crash.
 const maxUncommitted = 10_000
 
 // stock raises the limit of a fast partition above MaxInFlight. After fetching resumes, new records need up to ResumeDelay to arrive.

@@ -119,7 +119,7 @@ func (p *Partition) endSlice(queues []*queue, parts []part, records []transport.
 	for i, part := range parts {
 		part.pending.alone = records[i].Outcome == transport.Alone
 		switch q := queues[part.queue]; {
-		case q.records[0] != part.pending:
+		case q.records[0] != part.pending: // an earlier record of its key is still in the queue, so this record must stay too
 		case records[i].Outcome == transport.Handled:
 			p.shift(q)
 		case records[i].Aside != nil:

@@ -22,7 +22,7 @@ const windowPatience = 3 * time.Second
 
 // window is the state of one partition's window. The partition's mutex guards the fields.
 type window struct {
-	over   bool
+	over   bool        // the window was given up, and limits no more slices
 	acked  int         // records that were handled as single messages; each widens the window, because slices may be rare
 	beyond []*queue    // ready queues that begin after the window
 	stall  *time.Timer // calls giveUpWindow; runs while beyond is not empty

@@ -12,9 +12,9 @@ type series struct {
 
 // barrier remembers which series are blocked by a refused message. It is not safe for concurrent use.
 type barrier struct {
-	call       uint64
-	blocked    bool
-	generation uint64
+	call       uint64 // the latest Publish call in which a message has failed
+	blocked    bool   // a message of Produce has failed, so generation is valid
+	generation uint64 // the highest generation in which a message has failed
 }
 
 // fail records that a message of the series has failed.

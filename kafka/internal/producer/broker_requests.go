@@ -52,11 +52,11 @@ type brokerSender struct {
 // parcel is an encoded batch that a send queue has given to a broker sender.
 type parcel struct {
 	topic     string
-	id        [16]byte
+	id        [16]byte // the topic's id
 	partition int32
 	batch     []byte
 	records   int
-	sent      bool        // guarded by the sender's mutex
+	sent      bool        // it was put into a request, so the broker may have it; guarded by the sender's mutex
 	answer    chan answer // has room for one answer
 }
 

@@ -43,11 +43,11 @@ type Producer struct {
 	config  Config
 	logger  watermill.LoggerAdapter
 	client  *kgo.Client
-	calls   atomic.Uint64
+	calls   atomic.Uint64 // numbers the calls of Publish: see series
 	lookups lookups
 	sends   sends
 
-	// start runs a goroutine that Close waits for; cancel ends its context.
+	// start runs a goroutine whose context cancel ends. Its caller must first add to a WaitGroup, so that Close waits for the goroutine.
 	start  func(run func(context.Context))
 	cancel context.CancelFunc
 	// resolving counts the goroutines that may still add messages to send queues. sending counts send queues and senders.
@@ -61,7 +61,7 @@ type Producer struct {
 	destinations   map[string]*destination
 	sendersMu      sync.Mutex
 	senders        map[route]*brokerSender
-	trackClients   []*kgo.Client
+	trackClients   []*kgo.Client // the extra clients that brokerSender has made for slow partitions; Close closes them
 }
 
 var errNilMessage = event.Permanent(fmt.Errorf("%w: the message is nil", event.ErrInvalid))

@@ -206,7 +206,7 @@ type batch struct {
 	n         int   // items of the chunk in the next try
 	unsure    []int // lengths of the earlier tries that the broker may have written, or may still write
 	searching bool  // the next try repeats a length from unsure, so n must not shrink
-	tier      int
+	tier      int   // the connection for the next try, as an index into tierTimeouts
 }
 
 // fit shortens the batch to the given size, or to one item.

@@ -196,7 +196,7 @@ func (d *destination) partitions(ctx context.Context) (int32, error) {
 		if count > 0 {
 			return count, nil
 		}
-		if transport.IsOnlyLook(ctx) {
+		if transport.IsOnlyLook(ctx) { // the caller only tests whether the broker answers, so the count must not be confirmed
 			answer, err := d.metadata(ctx)
 			return int32(len(answer.Partitions)), err //nolint:gosec // Kafka counts in int32
 		}

@@ -29,17 +29,17 @@ type Engine struct {
 	reading  Room // memory reserved for the running read, load and sweep
 	loading  Room
 	sweeping Room
-	seq      uint64
-	inFlight int // batches that are being sent
-	acks     uint64
-	Acked    []*Item
+	seq      uint64           // numbers the events in the order in which they came into memory
+	inFlight int              // batches that are being sent
+	acks     uint64           // counts the broker's acknowledgements in all topics
+	Acked    []*Item          // acknowledged events that wait for their receipts to be written
 	settling []*Item          // their receipts are being written
-	swept    map[Place]*Shard // found by the sweep and not settled yet
-	drain    *drain
-	limit    int   // events still to be read; -1 = no limit
-	Window   int64 // how many positions a read may cover when it skips events
-	storeNow bool  // store the frontiers at once: a shard is no longer suspected of crashing relays
-	suspects int   // least number of events to send one by one after crashes: see Adopt
+	swept    map[Place]*Shard // found by the sweep, the search for events that reads have missed, and not settled yet
+	drain    *drain           // set while more events have committed behind the frontier than one read may return
+	limit    int              // events still to be read; -1 = no limit
+	Window   int64            // how many positions a read may cover when it skips events
+	storeNow bool             // store the frontiers at once: a shard is no longer suspected of crashing relays
+	suspects int              // least number of events to send one by one after crashes: see Adopt
 
 	partitions map[string]int32 // the confirmed number of partitions of each topic
 
@@ -279,7 +279,7 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			continue
 		}
 		if q.doubt.ask && q.inFlight == 0 && !q.waits(now) {
-			e.sendCanaryFirst(q)
+			e.sendCanaryFirst(q) // an event of another key shows whether the broker fails, or only one event does
 		}
 		if guarded && !q.waits(now) && q.ready[0].crashesRelays() {
 			// place makes the same check, but does not see an event that has waited behind a parked one. Treat the event as refused by
@@ -336,7 +336,7 @@ func (e *Engine) unpaused(q *topicQueue, n int) int {
 	case first < 0:
 		return n
 	case q.inFlight > 0:
-		q.dirty = true
+		q.dirty = true // start no batch until those in flight have ended
 		return 0
 	}
 	waiting := len(q.ready)
@@ -382,7 +382,7 @@ func (e *Engine) WakeAt() time.Time {
 			earlier(q.wakeAt())
 		}
 	}
-	if e.crowded() {
+	if e.crowded() { // many topics take no events, so they are tested in shared rounds instead of each at its own time
 		earlier(e.nextRound)
 		return at
 	}
