@@ -28,4 +28,16 @@
 //
 //	go run . publish --rtt 1ms --commit 3ms
 //	go run . chain --rtt 1ms --commit 3ms
+//
+// In a chain, "watermill-outbox" publishes through Watermill's forwarder. To run Millrace alone, add --contenders millrace-one-shard.
+//
+// "end-to-end" measures the way from a business transaction through the outbox and Kafka to a handler that skips duplicates.
+//
+//	go run . end-to-end --rtt 1ms --commit 3ms
+//
+// "faults" lets the same faults meet that service on Millrace and on Watermill, and counts the handler's rows. It exits with 3 if
+// Millrace loses, doubles, reorders or gives up an event. A remedy is what an operator does when a service does not recover by itself.
+//
+//	go run . faults
+//	go run . faults --faults kill,outage --contenders millrace-one-shard
 package main

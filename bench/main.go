@@ -22,14 +22,29 @@ const (
 )
 
 func main() {
-	if settings, is := os.LookupEnv(stockMarker); is {
-		os.Exit(runStock(settings))
-	}
+	runIfChild()
 	os.Exit(run(os.Args[1:]))
+}
+
+// runIfChild does not return if a comparison has started this process as one of its contenders.
+func runIfChild() {
+	if settings, is := os.LookupEnv(stockMarker); is {
+		os.Exit(runChild(settings, forward))
+	}
+	if settings, is := os.LookupEnv(serviceMarker); is {
+		os.Exit(runChild(settings, runService))
+	}
 }
 
 func run(args []string) int {
 	say := func(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+	if len(args) > 0 && args[0] == "faults" {
+		o, err := parseFaults(args[1:])
+		if err != nil {
+			return refuse(err)
+		}
+		return present(o.options, func(ctx context.Context) (report, error) { return compareFaults(ctx, o, say) })
+	}
 	if len(args) > 0 && parsers()[args[0]] != nil {
 		o, err := parsers()[args[0]](args[1:])
 		if err != nil {
@@ -47,13 +62,14 @@ func run(args []string) int {
 	return present(o, func(ctx context.Context) (report, error) { return compare(ctx, o, say) })
 }
 
-// parsers has the comparisons that the first argument can name.
+// parsers has the timed comparisons that the first argument can name.
 func parsers() map[string]func([]string) (queueOptions, error) {
 	return map[string]func([]string) (queueOptions, error){
-		"queues":  parseQueues,
-		"ordered": parseOrdered,
-		"publish": parsePubSub("publish", timeCalls, nameOneShard, nameMillrace, nameSQL, nameKafka),
-		"chain":   parsePubSub("chain", timeChain, nameOneShard, nameMillrace, nameKafka),
+		"queues":     parseQueues,
+		"ordered":    parseOrdered,
+		"publish":    parsePubSub("publish", timeCalls, nameOneShard, nameMillrace, nameSQL, nameKafka),
+		"chain":      parsePubSub("chain", timeChain, nameOneShard, nameMillrace, nameKafka, nameOutbox),
+		"end-to-end": parseEndToEnd,
 	}
 }
 

@@ -5,10 +5,8 @@ import (
 	"testing"
 )
 
-// The test binary runs as a relay if stockMarker is set.
+// The test binary also runs as the processes of the contenders.
 func TestMain(m *testing.M) {
-	if settings, is := os.LookupEnv(stockMarker); is {
-		os.Exit(runStock(settings))
-	}
+	runIfChild()
 	os.Exit(m.Run())
 }

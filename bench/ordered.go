@@ -89,8 +89,10 @@ func (t *queueTurn) book(msg *message.Message, on executor) error {
 	if err := json.Unmarshal(msg.Payload, &c); err != nil || !t.actsOn(c.Event) {
 		return err
 	}
-	_, err := on.ExecContext(msg.Context(), effectSQL, c.Event)
-	return err
+	if _, err := on.ExecContext(msg.Context(), effectSQL, c.Event); err != nil || t.afterEffect == nil {
+		return err
+	}
+	return t.afterEffect(msg.Context(), c.Event)
 }
 
 // onPool returns a queue whose handler has a pool of its own. The caller adds the backlog.

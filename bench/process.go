@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/tools/child"
@@ -20,6 +23,36 @@ type process struct {
 
 	command *exec.Cmd
 	log     string
+}
+
+// childCommand returns a command that runs this executable, with the settings in the environment variable marker.
+func childCommand(marker string, settings any) (*exec.Cmd, error) {
+	command, err := child.Self()
+	if err != nil {
+		return nil, err
+	}
+	encoded, err := json.Marshal(settings)
+	if err != nil {
+		return nil, err
+	}
+	command.Env = append(os.Environ(), marker+"="+string(encoded))
+	return command, nil
+}
+
+// runChild is the main function of a childCommand. It returns the exit code.
+func runChild[S any](encoded string, work func(context.Context, S) error) int {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	var settings S
+	err := json.Unmarshal([]byte(encoded), &settings)
+	if err == nil {
+		err = work(ctx, settings)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return codeError
+	}
+	return 0
 }
 
 // start starts a relay whose output goes to a file. It ends with stop, or with this process.

@@ -11,20 +11,18 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
-	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
 const (
-	nameKafka = "watermill-kafka"
-	nameSQL   = "watermill-sql"
+	nameKafka  = "watermill-kafka"
+	nameSQL    = "watermill-sql"
+	nameOutbox = "watermill-outbox"
 )
 
 // pubSub is the publisher and the subscribers of a Watermill service, before a move or in its first stage.
@@ -46,7 +44,7 @@ type namedFigure struct {
 
 func parsePubSub(command string, trial pubSubTrial, contenders ...string) func([]string) (queueOptions, error) {
 	return func(args []string) (queueOptions, error) {
-		o := queueOptions{options: defaults(), trial: trial}
+		o := queueOptions{options: defaults(), trial: trial, open: (*queueTurn).openPubSub}
 		o.contenders, o.events = contenders, 200
 		flags := flag.NewFlagSet("bench "+command, flag.ContinueOnError)
 		flags.DurationVar(&o.duration, "duration", 3*time.Second, "how long each figure is measured, after a warm-up with --events")
@@ -63,7 +61,7 @@ func parsePubSub(command string, trial pubSubTrial, contenders ...string) func([
 
 // comparePubSubs runs the contenders in rotation.
 func comparePubSubs(ctx context.Context, o queueOptions, say func(format string, args ...any)) (pubSubResults, error) {
-	r := pubSubResults{Contenders: o.contenders, Runs: map[string][][]namedFigure{}}
+	r := pubSubResults{Contenders: o.contenders, Peer: o.peer, Runs: map[string][][]namedFigure{}}
 	s := &stage{options: o.options, say: say}
 	return r, s.serve(ctx, slowCommits(o.commit), func() error {
 		for run := 1; run <= o.runs; run++ {
@@ -84,7 +82,7 @@ func comparePubSubs(ctx context.Context, o queueOptions, say func(format string,
 func (s *stage) takePubSub(ctx context.Context, o queueOptions, name string, run int) (measured []namedFigure, err error) {
 	var ps pubSub
 	open := func(ctx context.Context, t *queueTurn) (_ queue, err error) {
-		ps, err = t.openPubSub(ctx)
+		ps, err = o.open(t, ctx)
 		return queue{close: ps.close}, err
 	}
 	err = s.inQueueTurn(ctx, o, name, run, open, func(t *queueTurn) (err error) {
@@ -98,30 +96,14 @@ func (t *queueTurn) openPubSub(ctx context.Context) (pubSub, error) {
 	switch logger := watermill.NewSlogLogger(t.errorLog()); t.contender {
 	case nameKafka:
 		return t.kafkaPubSub(logger)
+	case nameOutbox:
+		return t.forwardedPubSub(logger)
 	case nameSQL:
 		publisher, subscriber, err := t.stockSQL()
 		return pubSub{Publisher: publisher, close: subscriber.Close}, err
 	default:
 		return t.firstStage(ctx, logger)
 	}
-}
-
-func (t *queueTurn) kafkaPubSub(logger watermill.LoggerAdapter) (pubSub, error) {
-	distant := func(c *sarama.Config) *sarama.Config {
-		c.Net.Proxy.Enable, c.Net.Proxy.Dialer, c.Consumer.Offsets.Initial = true, &t.distance, sarama.OffsetOldest
-		return c
-	}
-	marshaler := wkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) {
-		return msg.Metadata[event.PartitionKeyKey], nil
-	})
-	publisher, err := wkafka.NewPublisher(wkafka.PublisherConfig{
-		Brokers: t.brokers, Marshaler: marshaler, OverwriteSaramaConfig: distant(wkafka.DefaultSaramaSyncPublisherConfig()),
-	}, logger)
-	return pubSub{Publisher: publisher, close: publisher.Close, subscriber: func(group string) (message.Subscriber, error) {
-		return wkafka.NewSubscriber(wkafka.SubscriberConfig{
-			Brokers: t.brokers, ConsumerGroup: group, Unmarshaler: marshaler, OverwriteSaramaConfig: distant(wkafka.DefaultSaramaSubscriberConfig()),
-		}, logger)
-	}}, err
 }
 
 func (t *queueTurn) firstStage(ctx context.Context, logger watermill.LoggerAdapter) (pubSub, error) {
@@ -142,21 +124,27 @@ func (t *queueTurn) firstStage(ctx context.Context, logger watermill.LoggerAdapt
 type pubSubResults struct {
 	Contenders []string                   `json:"contenders"`
 	Runs       map[string][][]namedFigure `json:"runs"` // by contender
+	// Peer divides the figures of the others. Without a peer, the others divide those of the first contender.
+	Peer string `json:"peer,omitempty"`
 }
 
 // trouble is false, because a lost or doubled event ends the comparison with an error.
 func (pubSubResults) trouble() bool { return false }
 
-// show also divides the first contender's figures by those of the others in the same run.
+// show also divides figures of the same run.
 func (r pubSubResults) show(out io.Writer) error {
 	first := r.Contenders[0]
-	rows := []string{"figure\tcontender\tmedian and range\t" + first + " divided by it"}
+	heading, pair := first+" divided by it", func(name string) (own, peer string) { return first, name }
+	if slices.Contains(r.Contenders, r.Peer) {
+		heading, pair = "divided by "+r.Peer, func(name string) (own, peer string) { return name, r.Peer }
+	}
+	rows := []string{"figure\tcontender\tmedian and range\t" + heading}
 	for i, figure := range r.Runs[first][0] {
 		value := func(run []namedFigure) float64 { return run[i].Value }
 		for _, name := range r.Contenders {
 			all, ratios := each(r.Runs[name], value), notMeasured
-			if name != first && !slices.Contains(all, 0) {
-				ratios = spread(pairedRatios(r.Runs[first], r.Runs[name], value), "%.2f")
+			if own, peer := pair(name); own != peer && !slices.Contains(each(r.Runs[peer], value), 0) {
+				ratios = spread(pairedRatios(r.Runs[own], r.Runs[peer], value), "%.2f")
 			}
 			rows = append(rows, strings.Join([]string{figure.Name, name, spread(all, "%.1f"), ratios}, "\t"))
 		}

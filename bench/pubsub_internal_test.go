@@ -32,3 +32,9 @@ func TestEveryChainPaysForTheDistance(t *testing.T) {
 		require.Greater(t, runs[0][0].Value, float64(chainHandlers), "%s: %s", name, runs[0][0].Name)
 	}
 }
+
+func TestEveryServicePaysForTheDistanceFromEndToEnd(t *testing.T) {
+	for name, runs := range smallPubSubs(t, "end-to-end").Runs {
+		require.Greater(t, runs[0][0].Value, 5.0, "%s: the writer needs four round trips, and the handler needs more", name)
+	}
+}

@@ -72,7 +72,11 @@ type queueOptions struct {
 	backlogOnly bool
 	warmUp      bool // the rate leaves out the backlog's first fifth
 	rtt, commit time.Duration
-	trial       pubSubTrial // only for "publish" and "chain"
+
+	// Only "publish", "chain" and "end-to-end" have these fields.
+	trial pubSubTrial
+	open  func(*queueTurn, context.Context) (pubSub, error)
+	peer  string // see pubSubResults.Peer
 }
 
 func parseQueues(args []string) (queueOptions, error) {
@@ -99,7 +103,7 @@ func parseQueues(args []string) (queueOptions, error) {
 }
 
 func (o *queueOptions) defineDistance(flags *flag.FlagSet) {
-	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, and in publish and chain to Kafka, such as 1ms")
+	flags.DurationVar(&o.rtt, "rtt", 0, "added to each round trip to PostgreSQL, and in publish, chain and end-to-end to Kafka, such as 1ms")
 	flags.DurationVar(&o.commit, "commit", 0, "added to each commit, such as 3ms")
 }
 

@@ -78,6 +78,8 @@ type queueTurn struct {
 
 	eventsPerEffect int
 	gaps            *rand.Rand // if it is nil, the events of a flow have equal gaps
+	// afterEffect may be nil. book calls it between the insert for the nth event and the commit.
+	afterEffect func(ctx context.Context, n int) error
 }
 
 // takeQueue measures a backlog, a steady flow and lone events, and then checks the effects of all three.
@@ -175,7 +177,11 @@ func (t *queueTurn) measure(ctx context.Context, f *queueFigures) error {
 			return err
 		}
 	}
-	// The lock waits for the last handler's commit, which a shutdown could prevent.
+	return t.awaitCommits(ctx)
+}
+
+// awaitCommits waits for the last handler's commit, which a shutdown could prevent.
+func (t *queueTurn) awaitCommits(ctx context.Context) error {
 	return t.exec(ctx, "begin; lock table effects in share mode; commit")
 }
 

@@ -3,13 +3,8 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"os"
 	"os/exec"
-	"os/signal"
-	"syscall"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
@@ -17,7 +12,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -80,36 +74,11 @@ type stockSettings struct {
 }
 
 func (s stockSettings) command(t *turn) (*exec.Cmd, error) {
-	command, err := child.Self()
-	if err != nil {
-		return nil, err
-	}
 	s.Database, s.Brokers = t.database.String(), t.brokers
-	settings, err := json.Marshal(s)
-	if err != nil {
-		return nil, err
-	}
-	command.Env = append(os.Environ(), stockMarker+"="+string(settings))
-	return command, nil
+	return childCommand(stockMarker, s)
 }
 
-// runStock runs the process that the settings describe. It returns the exit code.
-func runStock(settings string) int {
-	var s stockSettings
-	err := json.Unmarshal([]byte(settings), &s)
-	if err == nil {
-		err = forward(s)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return codeError
-	}
-	return 0
-}
-
-func forward(s stockSettings) (err error) {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+func forward(ctx context.Context, s stockSettings) (err error) {
 	logger := watermill.NewStdLogger(false, false)
 	db, err := sql.Open("postgres", s.Database)
 	if err != nil {
