@@ -137,27 +137,19 @@ func (s *sender) tracedCopies(id string) (copies []string) {
 	return copies
 }
 
-func TestAFollowUpOfARequeuedMessageIsNoPoisonUntilItFails(t *testing.T) {
+func TestAWrappedMessageAndOneWithoutItsTopicArePoisonButARequeuedOneIsNot(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
-	var inGo []string
-	pass := func(topic string, msg *message.Message) *message.Message {
-		received := s.pass(topic, msg)
-		if header.IsPoison(received.Metadata, topic) {
-			inGo = append(inGo, topic)
-		}
-		return received
-	}
-	original := pass("orders", plain(t.Context(), "order"))
-	pass("wrapped", poisoned(changed(original, "second-uuid", "error and order")))
-	requeued := pass("orders", pass("poison", poisoned(original)))
-	invoice := pass("invoices", changed(requeued, "third-uuid", "invoice"))
-	pass("mails", changed(invoice, "fourth-uuid", "mail"))
-	pass("failed_invoices", invoice)
+	original := s.pass("orders", plain(t.Context(), "order"))
+	requeued := s.pass("orders", s.pass("poison", poisoned(original)))
+	s.pass("wrapped", changed(requeued, "second-uuid", "error and order"))
+	invoice := changed(requeued, "third-uuid", "invoice")
+	delete(invoice.Metadata, stock.PoisonedTopicKey)
+	s.pass("invoices", invoice)
+	original.Metadata[stock.PoisonedTopicKey] = "" // the handler has replaced the message's context
+	require.Equal(t, original.Metadata[event.IDKey], s.pass("nameless", original).Metadata[header.PoisonedIDKey])
 
-	want := []string{"wrapped", "poison", "failed_invoices"}
-	require.Equal(t, want, inGo)
-	require.Equal(testkit.Promise(t), want,
+	require.Equal(testkit.Promise(t), []string{"poison", "wrapped", "nameless"},
 		testkit.Column[string](t, s.db, postgres.Statement("select topic from {{schema}}.outbox o where {{poison}} order by position", "millrace")))
 }
 

@@ -106,7 +106,8 @@ func (d *Delivery) IsForwarded() bool {
 // isPoison reports whether the message is a copy that Watermill's PoisonQueue has made, on its poison topic. Unlike a dead-letter record,
 // such a copy keeps the event_id, however often the event fails.
 func (d *Delivery) isPoison() bool {
-	return header.IsPoison(d.event.Headers, d.event.Delivery.Topic)
+	from := header.FailedOn(d.event.Headers)
+	return from != "" && from != d.event.Delivery.Topic
 }
 
 // isRequeuer reports whether the handler has the name that Watermill's Requeuer gives itself.

@@ -11,7 +11,6 @@ const (
 	// IDPrefixLength is {{id_prefix_length}}: the length of a UUID without its last 12 digits.
 	IDPrefixLength = 24
 
-	// poison is {{poison}}: header.IsPoison for an outbox row with the alias o.
-	poison = `((o.metadata ->> 'topic_poisoned' not in ('', o.topic) and o.event_id not like {{dead_letter_id}}) is true ` +
-		`and o.metadata ->> 'millrace_follow_up_on' is distinct from o.topic)`
+	// poison is {{poison}}: header.WasPoisoned holds for the outbox row with the alias o, and it is not back on the topic of its failure.
+	poison = `((o.metadata ->> 'topic_poisoned' <> o.topic and o.event_id not like {{dead_letter_id}}) is true)`
 )

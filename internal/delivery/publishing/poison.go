@@ -32,11 +32,9 @@ const (
 //
 // Metadata alone does not prove a copy. A handler may copy a poison copy's metadata into a new event of its own, a follow-up.
 // findOriginal recognises a follow-up by its different UUID and different payload.
-func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error) {
+func (p *Publisher) findOriginal(d *draft) (erased bool, err error) {
 	original := markedOriginal(d)
-	inherits := d.Metadata[header.PoisonedIDKey] != "" || d.Metadata[header.FollowUpKey] != ""
 	// These keys describe the message that the metadata came from. They are set again if they also apply to the draft.
-	delete(d.Metadata, header.FollowUpKey)
 	delete(d.Metadata, header.PoisonedIDKey)
 	delete(d.Metadata, header.CopyPrefixKey)
 	if original == "" {
@@ -50,11 +48,6 @@ func (p *Publisher) findOriginal(topic string, d *draft) (erased bool, err error
 		hash := fmt.Sprintf("%x", sha256.Sum256(d.Payload))
 		same, err := queryNumber(d.Context(), postgres.Statement(samePayloadSQL, p.schema), original, d.id(), hash)
 		if err != nil || same == 0 || erasures > 0 { // after an erasure, every payload matches, so a match proves nothing
-			// The draft counts as a follow-up. If it has inherited Millrace's keys, mark it as no poison message. Otherwise the caller
-			// has set PoisonQueue's keys on purpose, as a poison queue that wraps its messages does.
-			if inherits {
-				d.Metadata[header.FollowUpKey] = topic
-			}
 			return false, err
 		}
 	}

@@ -67,7 +67,7 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 	drafts := make([]*draft, 0, len(copies))
 	for _, msg := range copies {
 		d := newDraft(msg)
-		erased, err := p.findOriginal(topic, d)
+		erased, err := p.findOriginal(d)
 		if err != nil {
 			return fmt.Errorf("look up the original of a poison message: %w", err)
 		}
@@ -230,7 +230,7 @@ func (p *Publisher) resolve(topic string, d *draft, storedID string) (isCopy boo
 	}
 	// A message of PoisonQueue never counts as a duplicate. Its id came from a subscriber, and was not chosen by the caller. One event
 	// can fail in several handlers, or several times, and each failure needs its own message.
-	if header.WasPoisoned(d.Metadata) {
+	if header.FailedOn(d.Metadata) != "" {
 		d.renew()
 		return false, p.place(topic, d)
 	}

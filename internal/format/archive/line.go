@@ -21,7 +21,7 @@ const (
 // KeptKeys lists the metadata that an erased event keeps. These ids connect it to its copies.
 var KeptKeys = []string{
 	event.IDKey, event.AggregateTypeKey, event.AggregateIDKey, event.OriginalIDKey, event.CorrectsIDKey, OriginalTypeKey, OriginalIDKey, AdoptedRowKey,
-	header.PoisonedIDKey, header.CopyPrefixKey, header.PoisonedTopicKey, header.FollowUpKey,
+	header.PoisonedIDKey, header.CopyPrefixKey, header.PoisonedTopicKey,
 }
 
 // Line is the part of an archived event that erasure and refill read.

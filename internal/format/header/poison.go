@@ -10,23 +10,26 @@ const (
 	PoisonedIDKey = "millrace_poisoned_id"
 	// CopyPrefixKey has the IDPrefix of the copy itself, which distinguishes the copy from a message that has inherited its metadata.
 	CopyPrefixKey = "millrace_copy_prefix"
-	// FollowUpKey marks a message that has only inherited the keys of a poison copy. Its value is that message's topic, so the mark
-	// no longer applies once PoisonQueue has moved the message.
-	FollowUpKey = "millrace_follow_up_on"
 	// PoisonedTopicKey is Watermill's key for the topic on which a message has failed.
 	PoisonedTopicKey = "topic_poisoned"
 )
 
 // WasPoisoned reports whether the metadata has passed through Watermill's PoisonQueue. A dead-letter record has the same keys, but
 // does not count, because the inbox keeps its event.
+//
+// A follow-up with copied metadata counts too. Nothing tells it from a poison message that wraps its event, which must not be deleted.
 func WasPoisoned(metadata map[string]string) bool {
-	return metadata[PoisonedTopicKey] != "" && !IsDeadLetterRecord(metadata)
+	_, marked := metadata[PoisonedTopicKey]
+	return marked && !IsDeadLetterRecord(metadata)
 }
 
-// IsPoison reports whether a message on this topic is a poison message: it has failed on another topic, and waits here for a person or
-// a Requeuer. In SQL, use {{poison}}.
-func IsPoison(metadata map[string]string, topic string) bool {
-	return WasPoisoned(metadata) && metadata[PoisonedTopicKey] != topic && (topic == "" || metadata[FollowUpKey] != topic)
+// FailedOn returns the topic on which a message has failed if it WasPoisoned, and otherwise "". PoisonQueue itself leaves that topic
+// empty if the handler has replaced the message's context.
+func FailedOn(metadata map[string]string) string {
+	if !WasPoisoned(metadata) {
+		return ""
+	}
+	return metadata[PoisonedTopicKey]
 }
 
 // CopyPrefix begins the random id of each poison copy of an event. No index covers the outbox's metadata, so this lets its primary key

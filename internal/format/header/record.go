@@ -29,7 +29,7 @@ func IsDeadLetterRecord(metadata map[string]string) bool {
 // the id, because metadata is copied. It also holds for a message that Watermill's PoisonQueue has taken, which keeps its id on the
 // poison topic and on its way back.
 func MayShareID(id string, metadata map[string]string) bool {
-	return strings.HasPrefix(id, DerivedPrefix) || WasPoisoned(metadata)
+	return strings.HasPrefix(id, DerivedPrefix) || FailedOn(metadata) != ""
 }
 
 // CopiedAdvice ends the error about a repeated event_id if MayBeCopied is true.
