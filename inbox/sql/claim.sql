@@ -1,5 +1,5 @@
 -- Claims parked events that are due, oldest first. No other subscriber gets them until the claim expires, and a handler's change
--- must name the claim. A paused consumer gets only events replayed during its pause.
+-- must name the claim. A paused consumer gets only events replayed during its pause, and those of decoded_insert.sql.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
 -- $6 whether to leave to slice_claim.sql the events that it takes, $7 the earliest due_at, 'epoch' = any.
 -- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
@@ -11,7 +11,7 @@ with due as materialized (
    where consumer = $1::text and topic = $2::text and state = 'parked' and due_at <= (select {{schema}}.clock())
      and due_at >= coalesce(nullif($7::timestamptz, 'epoch'), '-infinity')
      and (select coalesce(max(since), '-infinity') from {{schema}}.inbox_pause where consumer = $1::text)
-         <= case when replays > 0 and rounds = 0 then updated_at else '-infinity' end
+         <= case when replays > 0 and rounds = 0 or rounds < 0 and stack is not null then updated_at else '-infinity' end
      and not ($6::boolean and claim = 0 and (rounds < 0 or replays > 0) and not exists (select from {{schema}}.inbox_pause where consumer = $1::text))
      and event_id <> all($9::text[]) and {{routed_here}}
    order by due_at

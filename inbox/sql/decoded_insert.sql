@@ -16,9 +16,10 @@ with limits as materialized (
 ), added as (
   insert into {{schema}}.inbox
          (consumer, event_id, state, due_at, attempts, rounds,
-          topic, kafka_partition, kafka_offset, record_time, payload_hash, record_key, payload, headers, key_hash, sequence)
+          topic, kafka_partition, kafka_offset, record_time, payload_hash, record_key, payload, headers, key_hash, sequence, stack)
   select $3::text, id, 'parked', {{schema}}.clock(), 0, -1, -- one extra round, because the event has had no attempt yet
-         topic, kafka_partition, kafka_offset, record_time, $6::bytea, record_key, $7::bytea, $8::jsonb, key_hash, sequence
+         topic, kafka_partition, kafka_offset, record_time, $6::bytea, record_key, $7::bytea, $8::jsonb, key_hash, sequence,
+         'decoded from ' || $9::text -- a stack before any round tells claim.sql of the replay, because a consumer may not write replays
     from raw
       on conflict do nothing
   returning 1

@@ -17,7 +17,7 @@ with resumed as (
          select i.consumer, i.event_id
            from resumed
            join {{schema}}.replay_event e on e.replay_id = resumed.id and e.result = 'released'
-           join {{schema}}.inbox i on i.consumer = e.consumer and i.event_id = e.event_id and (i.state = 'parked') is true
+           join {{schema}}.inbox i on i.consumer = e.consumer and i.event_id = (select event_id from {{replayed_row}} r) and (i.state = 'parked') is true
           where e.consumer in (select consumer from {{schema}}.inbox_pause)
             for update of i skip locked)
 )

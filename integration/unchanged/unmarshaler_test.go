@@ -89,6 +89,7 @@ func TestADecodedRecordIsKnownByItsUUIDAndItsReplayHasTheHandlersResult(t *testi
 	schemas.failure.Store(nil)
 	testkit.Produce(t, record(s.topic, "1", "#resent"))
 	s.awaitRows("done", 1)
+	require.NoError(t, s.store.Pause(t.Context(), s.name, operator, false)) // a replay runs during a pause too
 	require.Equal(t, []int{2, 1}, s.replayAll())
 	require.ElementsMatch(testkit.Promise(t), []string{"resent", "refused", "unframed"}, s.seen())
 }

@@ -103,7 +103,7 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
 		if name := all[pending].Name; !strings.HasSuffix(name, "_rights.sql") && !strings.HasSuffix(name, "_read_recent.sql") &&
 			!strings.HasSuffix(name, "_handled_again.sql") && !strings.HasSuffix(name, "_stuck_events.sql") && !strings.HasSuffix(name, "_relay_cluster.sql") &&
-			!strings.HasSuffix(name, "_quick_topic_check.sql") {
+			!strings.HasSuffix(name, "_quick_topic_check.sql") && !strings.HasSuffix(name, "_decoded_in_a_pause.sql") {
 			break
 		}
 		require.NoError(t, fault(t, db, setup.Uses{Relay: true, Consumer: true}))

@@ -3280,4 +3280,19 @@ end
 $$;
 
 insert into "acme_events".schema_version (version_id, is_applied) values (52, true);
-comment on table "acme_events".schema_version is 'version 52';
+
+-- A replay during a pause also delivers the event that it has decoded from a raw record. The row of such an event has a stack before
+-- its first round. No table is locked.
+
+create or replace function "acme_events".first_due(of_consumer text, of_topic text, since timestamptz, until timestamptz, paused_at timestamptz)
+returns timestamptz language plpgsql stable set enable_sort = off as $$
+begin
+  return (select due_at from "acme_events".inbox
+           where consumer = of_consumer and topic = of_topic and state = 'parked' and due_at between since and until
+             and (paused_at is null or (replays > 0 and rounds = 0 or rounds < 0 and stack is not null) and updated_at >= paused_at)
+           order by due_at limit 1);
+end
+$$;
+
+insert into "acme_events".schema_version (version_id, is_applied) values (53, true);
+comment on table "acme_events".schema_version is 'version 53';

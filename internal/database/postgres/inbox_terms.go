@@ -25,8 +25,8 @@ const replayedAt = `(case when i.deaths > 0 then coalesce((select max(a.at) from
 
 // A replay can turn an undecodable record into an event with a row of its own. The record's row is then done, although no handler has run.
 const (
-	// decodedAs is {{decoded_as}}. In the column stack of the record's row, it stands before the id of the event's row.
-	decodedAs = `'decoded as '`
+	// DecodedAs is {{decoded_as}}. In the column stack of the record's row, it stands before the id of the event's row.
+	DecodedAs = "decoded as "
 
 	// replayedRow is {{replayed_row}}: a subquery for the inbox row that has the result of the replay_event with the alias e. For a decoded
 	// record, that is its event's row, with deaths and rounds counted as if the replay had released that one. Index: inbox_pkey.

@@ -62,7 +62,7 @@ func Statement(template, schema string) string {
 	template = strings.ReplaceAll(template, "{{owed}}", owed)
 	template = strings.ReplaceAll(template, "{{replayed_at}}", replayedAt)
 	template = strings.ReplaceAll(template, "{{replayed_row}}", replayedRow)
-	template = strings.ReplaceAll(template, "{{decoded_as}}", decodedAs)
+	template = strings.ReplaceAll(template, "{{decoded_as}}", "'"+DecodedAs+"'")
 	template = strings.ReplaceAll(template, "{{frontier_holds}}", frontierHolds)
 	template = strings.ReplaceAll(template, "{{foreign_ids}}", foreignIDs)
 	template = strings.ReplaceAll(template, "{{has_standby}}", hasStandby)

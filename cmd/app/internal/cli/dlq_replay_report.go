@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 // replayReleased is the state of a single event that was handed to its consumer, which has yet to handle it.
@@ -159,6 +160,9 @@ func (d deadLetters) awaitConsumer(ctx context.Context, ref inbox.Ref) string {
 		switch {
 		case err != nil:
 			return fmt.Sprintf("warning: cannot check whether the consumer took the event: %s\n%s", err, result)
+		case e.State == "done" && strings.HasPrefix(e.Stack, postgres.DecodedAs):
+			ref.EventID = strings.TrimPrefix(e.Stack, postgres.DecodedAs)
+			return d.awaitConsumer(ctx, ref)
 		case e.State == "blocked":
 			return fmt.Sprintf("The event waits until consumer %q has handled a parked event of the same key. %s", ref.Consumer, result)
 		case e.State == "dead":
