@@ -118,7 +118,7 @@ func (j *job) choose(ctx context.Context, c catalog, s source) (choice, error) {
 	}
 	wasPlain := found && last.Rules.PlainTopic == s.rules.PlainTopic
 	v, reason := judge(c, s, has, wasPlain || slices.Contains(j.include, s.rules.PlainTopic))
-	if found && !wasPlain && (v == plainTable || v == needsInclude) {
+	if found && !wasPlain && v != otherTable && v != needsTable {
 		v, reason = needsTable, "its last import did not take the topic from its name"
 	}
 	return choice{s, v, reason}, nil
@@ -144,10 +144,10 @@ func judge(c catalog, s source, has contents, included bool) (verdict, string) {
 	switch {
 	case s.name == forwarderTable, has.rows > 0 && has.envelopes == has.rows && has.poison == 0:
 		return otherTable, "it belongs to a forwarder, so import it with --table"
-	case s.name == requeueTable && has.poison == has.rows:
+	case s.name == requeueTable && (has.poison == has.rows || !included):
 		return idleTable, "it belongs to a requeuer. " + strings.TrimSuffix(keepRequeuer, ".")
-	case has.rows > 0 && has.poison == has.rows && !included:
-		return idleTable, "it has only poison messages. Keep its rows, and let any requeuer finish. If your own handler reads it, add its topic to --include"
+	case has.poison > 0 && !included && (has.poison == has.rows || s.kind == kindQueue):
+		return idleTable, "it has poison messages. Keep its rows, and let any requeuer finish. If your own handler reads it, add its topic to --include"
 	case has.likeEnvelopes > 0:
 		return needsTable, "it has rows that look like envelopes of the forwarder"
 	case s.lacksOffsets() && c.hasCustomOffsets():

@@ -122,14 +122,14 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 	for _, topic := range []string{"acked", "queued", "requeue"} {
 		s.send(topic, topic)
 	}
-	s.exec("update watermill_acked set acked = true; delete from watermill_requeue")
+	s.exec("update watermill_acked set acked = true; update watermill_requeue set acked = true") // one row without a poison mark makes no plain table
 
 	r := s.run(4, plainTables("import", "--yes")...)
 	require.Equal(t, "watermill_acked watermill_"+longest, s.adoptedTables())
 	reasons := map[string]string{
 		truncated[:53]: "truncated", "no:topic": "that Millrace allows", "mixed": "look like envelopes", "moved": "search path",
 		"renamed": "--offsets-table", "groupless": "no group", "forwarder_topic": "belongs to a forwarder", "empty": "is empty",
-		"relayed": "belongs to a forwarder", "poison": "only poison", "queued": "no acknowledged row", "requeue": "belongs to a requeuer",
+		"relayed": "belongs to a forwarder", "poison": "has poison", "queued": "no acknowledged row", "requeue": "belongs to a requeuer",
 	}
 	require.Len(t, r.Skipped, len(reasons))
 	for topic, reason := range reasons {
@@ -137,7 +137,7 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 	}
 	require.Contains(t, r.text, "--include empty,queued.")
 
-	s.run(4, plainTables("import", "--yes", "--include", "groupless,queued,forwarder_topic,relayed,mixed,requeue,"+truncated[:53])...)
+	s.run(4, plainTables("import", "--yes", "--include", "groupless,queued,forwarder_topic,relayed,mixed,"+truncated[:53])...)
 	require.Equal(t, "watermill_acked watermill_groupless watermill_"+longest+" watermill_queued", s.adoptedTables())
 }
 

@@ -27,7 +27,7 @@ func (j *job) planDatabase(ctx context.Context) error {
 	}
 	var rest []choice
 	for _, t := range all {
-		if t.verdict != otherTable && t.verdict != needsTable {
+		if t.verdict != otherTable && t.verdict != needsTable && t.name != requeueTable {
 			rest = append(rest, t)
 		} else if err := j.planTable(ctx, c, t.source); err != nil {
 			return err
