@@ -146,7 +146,7 @@ func judge(c catalog, s source, has contents, included bool) (verdict, string) {
 		return otherTable, "it belongs to a forwarder, so import it with --table"
 	case s.name == requeueTable && (has.poison == has.rows || !included):
 		return idleTable, "it belongs to a requeuer. " + strings.TrimSuffix(keepRequeuer, ".")
-	case has.poison > 0 && !included && (has.poison == has.rows || s.kind == kindQueue):
+	case has.poison > 0 && !included && (has.poison == has.rows || s.kind == kindQueue && has.likeEnvelopes == 0):
 		return idleTable, "it has poison messages. Keep its rows, and let any requeuer finish. If your own handler reads it, add its topic to --include"
 	case has.likeEnvelopes > 0:
 		return needsTable, "it has rows that look like envelopes of the forwarder"

@@ -122,6 +122,8 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 	for _, topic := range []string{"acked", "queued", "requeue"} {
 		s.send(topic, topic)
 	}
+	s.forward("shared")
+	s.send("shared", "p", "topic_poisoned", "orders")
 	s.exec("update watermill_acked set acked = true; update watermill_requeue set acked = true") // one row without a poison mark makes no plain table
 
 	r := s.run(4, plainTables("import", "--yes")...)
@@ -130,6 +132,7 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 		truncated[:53]: "truncated", "no:topic": "that Millrace allows", "mixed": "look like envelopes", "moved": "search path",
 		"renamed": "--offsets-table", "groupless": "no group", "forwarder_topic": "belongs to a forwarder", "empty": "is empty",
 		"relayed": "belongs to a forwarder", "poison": "has poison", "queued": "no acknowledged row", "requeue": "belongs to a requeuer",
+		"shared": "look like envelopes",
 	}
 	require.Len(t, r.Skipped, len(reasons))
 	for topic, reason := range reasons {

@@ -43,3 +43,19 @@ func TestLiveRelaysOfDifferentClustersFail(t *testing.T) {
 	require.Equal(t, doctor.Failed, check.Status)
 	require.Contains(t, check.Detail, "local (relay laptop), own (relay a)")
 }
+
+func TestARoleThatCannotTestTheStandbyRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	pair := testkit.StartPair(t)
+	require.NoError(t, migrations.Up(t.Context(), pair.DB, migrations.Config{}))
+	for _, function := range testkit.Column[string](t, pair.DB, "select oid::regprocedure::text from pg_proc where proname = 'pg_logical_emit_message'") {
+		testkit.Exec(t, pair.DB, "revoke execute on function "+function+" from public")
+	}
+	p := newPatientOn(t, pair.DB, testkit.As(t, pair.DSN, migrations.Consumer))
+	p.reopen(nil)
+
+	check := p.examine()["postgres.failover"]
+
+	require.Equal(t, doctor.Skipped, check.Status, check.Detail)
+	require.Contains(t, check.Detail, "pg_logical_emit_message")
+}
