@@ -16,7 +16,7 @@ import (
 const (
 	nameBatchOneShard = "millrace-batch" + oneShard
 
-	// At the highest rate, so many writers keep so many events on their way. The limit stops them from starving the handler.
+	// At the highest rate, fastWriters writers keep at most maxUnhandled events on their way. The limit stops them from starving the handler.
 	fastWriters, maxUnhandled = 16, 600
 )
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/measure"
@@ -36,10 +35,7 @@ func requeue(ctx context.Context, t *faultTurn) error {
 	if err != nil {
 		return err
 	}
-	for i, r := range records {
-		records[i] = &kgo.Record{Topic: t.topic, Key: r.Key, Value: r.Value, Headers: r.Headers}
-	}
-	return t.admin.ProduceSync(ctx, records...).FirstErr()
+	return t.appendCopies(ctx, records)
 }
 
 func deleteLargeRow(ctx context.Context, t *faultTurn) error {

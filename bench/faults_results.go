@@ -47,7 +47,8 @@ type faultOutcome struct {
 // conclude counts the final effects.
 func (o *faultOutcome) conclude(effects []int64) {
 	all := tallyEffects(effects)
-	o.Handled, o.Lost, o.Duplicated, o.Reordered = all.Distinct, faultEvents-all.Distinct, all.Duplicated, all.Reordered
+	o.Handled, o.Lost, o.Reordered = all.Distinct, faultEvents-all.Distinct, all.Reordered
+	o.Duplicated = len(effects) - len(slices.Compact(slices.Sorted(slices.Values(effects)))) // a doubled probe counts too
 	if o.Remedy == "" {
 		o.Unaided = o.Handled
 	}
@@ -65,10 +66,13 @@ func tallyEffects(events []int64) (all measure.Tally) {
 // trouble judges only Millrace, because Watermill does not make these promises.
 func (r faultResults) trouble() bool {
 	return slices.ContainsFunc(r.Results, func(one faultResult) bool {
-		return one.Contender == nameOneShard && slices.ContainsFunc(one.Outcomes, func(o faultOutcome) bool {
-			return o.Lost != 0 || o.Duplicated > 0 || o.Reordered > 0 || o.Poisoned > 0
-		})
+		return one.Contender == nameOneShard && slices.ContainsFunc(one.Outcomes, faultOutcome.trouble)
 	})
+}
+
+// trouble includes a large event that was accepted, because Kafka will never take it.
+func (o faultOutcome) trouble() bool {
+	return o.Lost != 0 || o.Duplicated > 0 || o.Reordered > 0 || o.Poisoned > 0 || o.Fault == largeEvent && !o.Refused
 }
 
 func (r faultResults) show(out io.Writer) error {

@@ -15,6 +15,7 @@ func TestTheVerdictOnFaults(t *testing.T) {
 		all = append(all, n)
 	}
 	for name, c := range map[string]struct {
+		fault          string
 		effects        []int64
 		poisoned, code int
 	}{
@@ -23,11 +24,13 @@ func TestTheVerdictOnFaults(t *testing.T) {
 		"another key overtakes": {effects: slices.Concat([]int64{1, 0}, all[2:])},
 		"lost":                  {effects: all[1:], code: codeTrouble},
 		"doubled":               {effects: slices.Concat(all, all[:1]), code: codeTrouble},
+		"a doubled probe":       {effects: slices.Concat(all, []int64{-1, -1}), code: codeTrouble},
+		"too large, accepted":   {fault: largeEvent, effects: all, code: codeTrouble},
 		"reordered":             {effects: slices.Concat(all[1:], all[:1]), code: codeTrouble},
 		"given up":              {effects: all, poisoned: 1, code: codeTrouble},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := faultOutcome{Poisoned: c.poisoned}
+			o := faultOutcome{Fault: c.fault, Poisoned: c.poisoned}
 			o.conclude(c.effects)
 			of := func(contender string) faultResults {
 				return faultResults{Results: []faultResult{{Contender: contender, Outcomes: []faultOutcome{o}}}}

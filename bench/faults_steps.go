@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/lib/pq"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/measure"
@@ -15,6 +17,8 @@ import (
 
 // largeBytes is twice the default limit of Kafka and of its clients.
 const largeBytes = 2 << 20
+
+const largeEvent = "large-event"
 
 // fault has the same steps for each contender. They begin and end with a running service, and they write the counted events.
 type fault struct {
@@ -25,7 +29,7 @@ type fault struct {
 func allFaults() []fault {
 	return []fault{
 		{"kill", func(t *faultTurn) []step {
-			return []step{t.pauseHalfway, t.kill, t.clear(pause), t.countMeanwhile, t.start, t.afterPassingFault}
+			return []step{t.pauseHalfway, t.kill, t.clear(pause), t.countMeanwhile, t.start, t.afterPassingFault, t.sendAgain}
 		}},
 		{"outage", func(t *faultTurn) []step {
 			return []step{
@@ -34,14 +38,14 @@ func allFaults() []fault {
 			}
 		}},
 		{"open-transaction", func(t *faultTurn) []step { return []step{t.writeDuringTransaction, t.afterPassingFault} }},
-		{"large-event", func(t *faultTurn) []step {
+		{largeEvent, func(t *faultTurn) []step {
 			return []step{t.writeLarge, t.writeEvents, t.recovery(remedyPatience, t.service.oversize)}
 		}},
 		{"one-fails", func(t *faultTurn) []step { return t.failing(failFirst) }},
 		{"all-fail", func(t *faultTurn) []step { return t.failing(failAll) }},
 		{"restore", func(t *faultTurn) []step {
 			return []step{
-				t.leaveUnread, t.backUp, t.start, t.awaitEffects, sleep(lingerTime), t.stop,
+				t.leaveUnread, t.backUp, t.start, t.awaitEffects, sleep(lingerTime), t.stop, t.requireEachOnce,
 				t.restore, t.start, t.probe, t.recovery(remedyPatience, t.service.restored),
 			}
 		}},
@@ -71,6 +75,34 @@ func (t *faultTurn) pauseHalfway(ctx context.Context) error {
 func (t *faultTurn) kill(context.Context) error {
 	defer func() { t.process = nil }()
 	return t.process.Kill()
+}
+
+// sendAgain doubles each record of the topic, and waits until the consumer has passed the copies. A kill alone repeats a handled event
+// only by chance.
+func (t *faultTurn) sendAgain(ctx context.Context) error {
+	var records []*kgo.Record
+	if err := scan(ctx, t.brokers, t.topic, func(r *kgo.Record) { records = append(records, r) }); err != nil {
+		return err
+	}
+	if err := t.appendCopies(ctx, records); err != nil {
+		return err
+	}
+	return t.await(ctx, "the copies", recoveryPatience, func(ctx context.Context) (bool, error) {
+		offsets, err := kadm.NewClient(t.admin).FetchOffsets(ctx, t.id)
+		var passed int64
+		for _, o := range offsets[t.topic] {
+			passed += max(o.At, 0)
+		}
+		return passed >= int64(2*len(records)), errors.Join(err, offsets.Error())
+	})
+}
+
+func (t *faultTurn) appendCopies(ctx context.Context, records []*kgo.Record) error {
+	copies := make([]*kgo.Record, len(records))
+	for i, r := range records {
+		copies[i] = &kgo.Record{Topic: t.topic, Key: r.Key, Value: r.Value, Headers: r.Headers}
+	}
+	return t.admin.ProduceSync(ctx, copies...).FirstErr()
 }
 
 // disconnect closes the writer's idle connections.
@@ -137,6 +169,19 @@ func (t *faultTurn) backUp(ctx context.Context) error {
 	t.disconnect()
 	_, err := t.stage.db.ExecContext(ctx, "create database backup template "+pq.QuoteIdentifier(t.id))
 	return err
+}
+
+// requireEachOnce checks the effects that a restore is about to undo.
+func (t *faultTurn) requireEachOnce(ctx context.Context) error {
+	effects, err := t.effects(ctx)
+	if err != nil {
+		return err
+	}
+	var o faultOutcome
+	if o.conclude(effects); o.trouble() {
+		return fmt.Errorf("before the restore, %d events were lost, %d duplicated and %d out of order", o.Lost, o.Duplicated, o.Reordered)
+	}
+	return nil
 }
 
 func (t *faultTurn) restore(ctx context.Context) error {

@@ -96,7 +96,13 @@ func (t *faultTurn) stop(context.Context) error {
 		return nil
 	}
 	defer func() { t.process = nil }()
-	return t.process.stop()
+	if err := t.process.stop(); err != nil {
+		return err
+	}
+	if state := t.process.command.ProcessState; t.contender == nameOneShard && !state.Success() {
+		return fmt.Errorf("the service did not stop cleanly (%s)%s", state, tail(t.process.log))
+	}
+	return nil
 }
 
 // await polls until ready returns true. It fails if the service exits, or if the wait is longer than the limit.
