@@ -32,12 +32,12 @@ var errNotPublished = errors.New("a middleware returned without publishing the e
 type batchPublisher struct {
 	source   *outbox.Subscriber
 	out      message.Publisher
-	producer Producer                                      // nil if out is not a Producer, or if middlewares need single events
+	producer Producer                                      // out as a Producer; nil if it is none, or if there are middlewares
 	wrap     func(message.HandlerFunc) message.HandlerFunc // puts the user's middlewares around the send of one event
 	tracer   event.Tracer                                  // may be nil
 	system   string                                        // the name of the messaging system, for the tracer
 	logger   watermill.LoggerAdapter
-	move     *moveCheck // stops a topic whose keys would change partitions after a move from plain Watermill
+	move     *moveCheck // after a move from plain Watermill, stops a topic if its keys would get other partitions
 	pack     bool       // PackMetadata: send all metadata as one JSON value
 
 	parallelism int // how many keys are sent at the same time; 0 if out is a Producer
@@ -215,7 +215,8 @@ func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (even
 	})(msg)
 	// Only the broker can acknowledge an event. A failed publish stays failed even if a middleware returns nil.
 	if published != nil {
-		// Only a Producer's errors say whether the event or the broker is at fault. Mark other errors, so that the relay finds that out.
+		// Only a Producer's errors say whether the event or the broker is at fault. Mark any other error as unexplained, so that the
+		// relay finds out by itself which of the two is at fault.
 		if _, explains := p.out.(Producer); !explains || errors.Is(published, errNotPublished) {
 			published = transport.Unexplained(published)
 		}
@@ -236,7 +237,8 @@ func (p *batchPublisher) publish(b *outbox.Batch, msg *message.Message) (event.R
 	}
 	var receipt event.Receipt
 	done := make(chan error, 1)
-	// A middleware may try again. Each try gets its own generation, or the producer would refuse it.
+	// A middleware may try again after a failure. The producer refuses a generation in which an event has failed, so b.Try gives each try
+	// a generation of its own.
 	producer.Produce(b.Context(), b.Topic(), b.Try(), []*message.Message{msg}, func(_ int, r event.Receipt, e error) {
 		receipt = r
 		done <- e

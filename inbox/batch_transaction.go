@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// batchTime is the time after which a shared transaction starts no more effects. If half of PostgreSQL's deadlock_timeout is shorter,
-	// that is the limit. This protects other transactions that wait for the batch's locks. After deadlock_timeout, PostgreSQL checks such
-	// a transaction for a deadlock, and aborts it if there is one.
+	// batchTime is the time after which a shared transaction starts no more effects. If half of PostgreSQL's deadlock_timeout is shorter
+	// than batchTime, the shorter time applies. The limit protects other transactions that wait for the batch's locks. When a transaction
+	// has waited for deadlock_timeout, PostgreSQL checks for a deadlock, and aborts the waiting transaction if there is one.
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
@@ -56,21 +56,22 @@ type sharedTx struct {
 	xid        string        // the transaction's id when it inserted the inbox rows
 	startFor   time.Duration // no effect starts after this time: see batchTime
 	queues     []*queue      // the rows of event.QueueInsert, if there are no savepoints
-	keys       *takenKeys    // nil unless the events have waited in the inbox
+	keys       *takenKeys    // the keys whose next events become due; nil unless the members have waited in the inbox
 
-	applied    bool // an effect has succeeded, and later effects see its settings
-	inserting  bool // the queues are being emptied
+	applied    bool // an effect has succeeded, so later effects see any session settings that it has changed
+	inserting  bool // insertQueued has begun to insert the rows in queues
 	committing bool // COMMIT is being sent; until then, ErrOutcomeUnknown can only come from an effect's own transaction
 	lostRace   bool // a statement has lost a conflict with another transaction, so no more effects start
-	quick      bool // see quickEffect
+	quick      bool // the effects took less than quickEffect on average
 
+	// An effect must not commit or roll back the shared transaction. These fields record that an effect has done so anyway.
 	culprit *member // the effect that has ended the transaction, if that is known
-	escaped bool    // a statement has shown that the session left the transaction
-	unsafe  bool    // an effect has committed, or has rolled back in SQL
+	escaped bool    // a statement has shown that the database session is no longer in this transaction
+	unsafe  bool    // an effect's own COMMIT or ROLLBACK may have made some writes permanent
 }
 
 // handle runs the transaction, and sets each member's outcome or error. A member that gets neither must be handled again, for example
-// alone by Store.Once. The cause is then in member.reason. If that field is nil, the cause is the error that handle returns.
+// alone by Store.Once. member.reason then says why. If member.reason is nil, the error that handle returns says why.
 func (t *sharedTx) handle(members []*member) error {
 	for _, m := range members {
 		m.begun, m.wrote, m.later = false, false, nil
@@ -164,7 +165,7 @@ func (t *sharedTx) commit(taken []*member) error {
 }
 
 // check finds out whether an effect has ended the transaction or ignored an SQL error, by asking for the transaction's id. With
-// savepoints it is not needed, because releasing each savepoint fails in both cases.
+// savepoints, check does nothing: after either mistake, the release of the effect's savepoint has already failed.
 func (t *sharedTx) check(taken []*member) error {
 	if t.savepoints || len(taken) == 0 {
 		return nil
@@ -196,8 +197,8 @@ func (t *sharedTx) insertQueued() error {
 	return nil
 }
 
-// endWithout cancels the transaction once the contexts of all members have ended, so a shutdown never waits for a connection or a
-// lock. detach stops watching, and returns false if the transaction was cancelled already.
+// endWithout watches the members, and cancels the transaction once the contexts of all members have ended, so a shutdown never waits for
+// a connection or a lock. detach stops watching, and returns false if the transaction was cancelled already.
 func (t *sharedTx) endWithout(members []*member) (detach func() bool) {
 	stop, left := make(chan struct{}), make(chan bool, 1)
 	go func() { // detach waits for it
@@ -312,8 +313,8 @@ func (t *sharedTx) protected(m *member, run *effectRun, queued bool, err error) 
 	return t.lostSavepoint(m, "roll back to savepoint", lost)
 }
 
-// lostSavepoint wraps the error of releasing or rolling back to m's savepoint, if there is one. If the savepoint is gone, it notes that
-// m's effect has ended the transaction.
+// lostSavepoint wraps err, the result of releasing m's savepoint or of rolling back to it. It returns nil if err is nil. If err shows
+// that the savepoint is gone, lostSavepoint notes that m's effect has ended the transaction.
 func (t *sharedTx) lostSavepoint(m *member, doing string, err error) error {
 	if err == nil {
 		return nil

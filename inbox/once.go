@@ -29,8 +29,8 @@ var ErrPayloadMismatch = errors.New("another payload was handled under this even
 // ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it wait.
 // The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again.
 //
-// An event without a key is normally never blocked. The exception is a refill, which copies missed events into the inbox. While copied
-// events without a key are unfinished, they block other events without a key.
+// An event without a key is normally never blocked. The exception is a refill, which copies missed events into the inbox. If a refill has
+// copied events without a key, they block other events without a key until they are finished.
 var ErrBlocked = errors.New("events of this key are parked")
 
 var (
@@ -64,17 +64,18 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 // that wait. The commit is durable even if synchronous_commit is off.
 //
 // If the pool has a limit (SetMaxOpenConns), all Stores on it share its connections by these rules:
-//   - Effects leave two connections free for other work, or one in a pool of two or three.
+//   - Effects leave two connections free for other work. If the limit is 2 or 3, they leave only one.
 //   - One more connection is kept for consumers that currently have none.
 //   - Parked events use at most three quarters of the rest. They may use two in a tiny pool, and each consumer may always use one.
 //
-// An effect that uses the pool besides its transaction needs a second connection. If it times out while waiting for one, fewer effects
-// run at once for a while. The timeout counts as a failed attempt only if effects were already limited to one at a time.
+// An effect that uses the pool besides its transaction needs a second connection. If the effect times out while it waits for that
+// connection, the Stores run fewer effects at once for a while. The timeout counts as a failed attempt only if effects were already
+// limited to one at a time.
 //
 // The error wraps:
 //   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if COMMIT was not confirmed.
-//   - ErrInfrastructure if the effect timed out after a long wait had left it less than half its time before the deadline of ctx. That
-//     does not count as an attempt.
+//   - ErrInfrastructure if the effect timed out because it started late: after a long wait, the deadline of ctx left it less than half
+//     of its time limit. This timeout does not count as an attempt.
 //   - ErrPayloadMismatch if the event_id is known with another payload.
 //   - ErrBlocked if an event with the same record key is parked.
 //   - The effect's own error otherwise, and also context.DeadlineExceeded if the effect timed out.
@@ -157,8 +158,8 @@ const (
 // prepareOpening sets up the statement that takes the event, so that it can be sent together with BEGIN in one round trip. due is the
 // time that the effect may take.
 //
-// It does nothing with NoPrepare. It also does nothing for a new event that probably has no handler (Event.skip). insert uses another
-// statement for such an event.
+// It does nothing with NoPrepare. It also does nothing for a new event that probably has no handler (Event.skip), because soleTx.insert
+// uses another statement for that event.
 func (t *soleTx) prepareOpening(due time.Duration) {
 	if t.store.noPrepare || t.event.skip != nil && !t.event.Replayed {
 		return
@@ -201,8 +202,8 @@ func (t *soleTx) insert(due time.Duration) (inserted bool, err error) {
 }
 
 // recognize chooses the id for a dead-letter record that was put back on its event's topic. Such a record has two ids: its own, and that
-// of the original event. Normally the original event's id is used. But if the inbox already has a row for the record's own id, that id is
-// used. The delivery is then a duplicate.
+// of the original event. Normally the original event's id is used. But if the inbox already has a row for the record's own id, recognize
+// chooses the record's id, and the delivery counts as a duplicate.
 func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	if e.Returned.RecordID == "" {
 		return e, nil
@@ -220,8 +221,8 @@ func (s *Store) recognize(ctx context.Context, e Event) (Event, error) {
 	return e, nil
 }
 
-// disposed ends a delivery whose event could not be taken. If the event has a row, it is a duplicate. If it has none, its key is
-// blocked.
+// disposed ends a delivery whose event could not be taken. There are two possible causes. If the event has an inbox row, the delivery is
+// a duplicate. If the event has no row, a parked event blocks its key.
 func (s *Store) disposed(ctx context.Context, tx *sql.Tx, e Event) (Outcome, error) {
 	if e.Replayed {
 		return Duplicate, nil

@@ -41,12 +41,12 @@ type soleTx struct {
 	intact  bool      // after the effect, the server confirmed that the session is still in this transaction
 	dropped bool      // the effect has succeeded, but the driver had closed the connection by then
 
-	// Only a parked event has these.
+	// These fields are set only if the event was parked.
 	mark  *replayMark // passes the key's next event to the worker that has delivered this one
-	row   *takenRow   // the result of take.sql, which may have claimed that next event
+	row   *takenRow   // the result of take.sql, which may also have claimed the key's next event
 	key   recordKey   // the key to release; empty if take.sql has released it
-	role  string      // the database role to release it with
-	stale bool        // above read committed: the transaction does not see later commits
+	role  string      // the session's role before the effect ran; the key is released under this role
+	stale bool        // the isolation level is above read committed, so the transaction does not see later commits
 }
 
 // take writes the event's inbox row, and returns false if the effect must not run. For a new event, it inserts the row. For a parked
@@ -98,8 +98,9 @@ func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx conte
 	return queued, err
 }
 
-// hurryAfter cancels the transaction shortly after ctx ends, so that a database that does not answer cannot delay a shutdown or a
-// retry. If the transaction is going to commit (rollsBack is false), only a cancelled ctx has this effect, not an expired deadline.
+// hurryAfter cancels the transaction shortly after ctx ends, so that a database that does not answer cannot delay a shutdown or a retry.
+// rollsBack is false if the transaction is going to commit. hurryAfter then acts only if ctx is cancelled, and ignores an expired
+// deadline.
 func (t *soleTx) hurryAfter(ctx context.Context, rollsBack bool) (stop func() bool) {
 	cancel := t.cancel
 	return context.AfterFunc(ctx, func() {
@@ -166,8 +167,8 @@ func (t *soleTx) notSent(run *effectRun) error {
 	return t.judge(f, err)
 }
 
-// notReleased rolls back after the statement that releases the key has failed. It is the first statement after the effect, so the
-// effect may be at fault: for example, it may have left sql.Rows open, or ignored an error that aborted the transaction.
+// notReleased rolls back after the statement that releases the key has failed. That statement is the first after the effect, so the
+// effect may be at fault. For example, the effect may have left sql.Rows open, or ignored an error that aborted the transaction.
 func (t *soleTx) notReleased(err error) error {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err), Tx: t.rollBack(failure.Usable)}
 	switch {
@@ -251,9 +252,9 @@ func (t *soleTx) hasRow() bool {
 	return done
 }
 
-// reportUnseenCommit logs an event that has its row although its attempt failed. The effect may have committed, and then begun another
-// transaction or lost the connection. Without this log line, the next attempt would look like an ordinary duplicate. The attempt still
-// counts as failed, because the row could also come from another process that has just handled the event.
+// reportUnseenCommit logs an error if the event's inbox row is committed although the attempt has failed. The effect may have committed,
+// and then begun another transaction or lost the connection. Without this log line, the next attempt would look like an ordinary
+// duplicate. The attempt still counts as failed, because the row could also come from another process that has just handled the event.
 func (t *soleTx) reportUnseenCommit() {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()

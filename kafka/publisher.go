@@ -131,8 +131,9 @@ func (p *Publisher) Close() error {
 	return nil
 }
 
-// record marshals a message. If marshaling fails, it returns the error together with a record that has only topic and key. The key
-// tells the producer which partition the failure must block, unless the user's Marshaler would have chosen another key.
+// record marshals a message. If marshaling fails, it returns the error together with a record that has only topic and key. The key tells
+// the producer which partition the failure must block. A user's Marshaler might have chosen another key, so with such a Marshaler the
+// failure blocks all partitions.
 func (p *Publisher) record(topic string, msg *message.Message) (*kgo.Record, error) {
 	record, err := p.marshal(topic, msg)
 	if err == nil {

@@ -31,7 +31,8 @@ const (
 	commitTimeout = 10 * time.Second
 	// patience is how long fetching waits for a full partition before it continues with the other partitions.
 	patience = 100 * time.Millisecond
-	// fetchWait is how long a broker holds a fetch that finds no record. A resumed partition joins only the next fetch.
+	// fetchWait is how long a broker holds a fetch that finds no record. A partition that is resumed during a fetch must wait for the
+	// next fetch, and so for up to this time.
 	fetchWait = 500 * time.Millisecond
 	// minFetchPause and maxFetchPause bound the pause after a fetch that returned only errors. Without the pause, franz-go would repeat
 	// a refused fetch at once.
@@ -49,16 +50,16 @@ type groupSubscription struct {
 	abandon       context.CancelFunc
 	output        chan *message.Message
 	workers       *keyqueue.Workers
-	permit        *transport.TopicPermit // see topic_permit.go
-	activity      *activity.Consumer     // nil in a hand-built chain
+	permit        *transport.TopicPermit // lets parked events and fetched records take turns: see topic_permit.go
+	activity      *activity.Consumer     // records the work of the handlers for Health; nil if the user has built the middleware chain
 	noTransaction bool                   // see transport.Consumer.NoTransaction
 
-	reads    failures // for Health
-	logged   failures // limits how often the same failure is logged
-	symptoms *contact.Logger
-	stored   *storedOffsets
-	member   membership
-	unsteady sync.Map // the errors about an Unmarshaler's random UUIDs that were logged already
+	reads    failures        // the steps of reading that currently fail, for Health
+	logged   failures        // limits how often the same failure is logged
+	symptoms *contact.Logger // logs failed requests, but only at level Debug while an outage explains them
+	stored   *storedOffsets  // this subscription's side of the OffsetStore
+	member   membership      // how long the subscription has waited to join its group
+	unsteady sync.Map        // the errors already logged about an Unmarshaler that returns random UUIDs
 
 	began   atomic.Int64 // the topic's partition count when the group began; -1 = not known
 	renewed time.Time    // when renew last subscribed again; only poll's goroutine uses it
@@ -67,7 +68,7 @@ type groupSubscription struct {
 	id          [16]byte // Kafka's id of the topic, as of the latest fetch
 	subscribed  time.Time
 	newest      map[int32]int64               // end offsets when the subscription began
-	initial     map[int32]int64               // for OffsetStore.LoadOffsets; replaced, never changed
+	initial     map[int32]int64               // the starting offsets that OffsetStore.LoadOffsets gets; the map is replaced, never changed
 	partitions  map[int32]*keyqueue.Partition // assigned partitions that have returned records
 	readOffsets map[int32]*readOffset         // all assigned partitions
 }
@@ -184,8 +185,8 @@ func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 
 // poll fetches records as fast as the partitions have room for them, until the context polling ends. Messages carry the values of ctx.
 //
-// The offsets in the database can require reading from another place, for example after a restore. The context untilSeek then ends and
-// interrupts the fetch. poll calls seek, which moves the partitions to that place.
+// The offsets in the database can require reading from another place, for example after a restore. In that case the context untilSeek
+// ends, which interrupts the fetch. poll then calls seek, which moves the partitions to the required offsets.
 func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
@@ -218,8 +219,9 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 	}
 }
 
-// makeRoom waits briefly for full partitions and then pauses them, so they do not block the others. If all partitions are full it
-// only waits, because a pause discards the prefetched records.
+// makeRoom waits briefly for full partitions and then pauses them, so that they do not block the other partitions. If all partitions are
+// full, makeRoom waits and pauses none: a pause would help no other partition, and it discards the records that the client has
+// prefetched.
 func (s *groupSubscription) makeRoom(ctx context.Context) {
 	var late <-chan time.Time
 	for full := s.full(); len(full) > 0; full = s.full() {

@@ -33,7 +33,7 @@ const outboxSQL = `select event_id from {{schema}}.outbox where topic = any($1::
 
 // Gather collects the evidence of a test run, so that Judge can check it for lost, doubled and reordered events. It reads Millrace's
 // tables first, then the topics, and then the journal, which is the test's own record of what it wrote and handled. Because of this
-// order, you can call Gather while events are still being processed. Set Running on the result in this case.
+// order, you can call Gather while events are still being processed. If you do, set Running on the result.
 //
 // Millrace's tables are not trusted as evidence. They supply only the claims to check: the outbox rows, receipts, quarantined events,
 // dead letters and unfinished work.
@@ -176,7 +176,7 @@ func ReadTopics(ctx context.Context, options []kgo.Opt, topics ...string) ([]Rec
 	return all, nil
 }
 
-// RecordOf converts a Kafka record for Judge. A version that is not a number becomes 0, which is out of order.
+// RecordOf converts a Kafka record for Judge. If the aggregate version is not a number, it becomes 0, which counts as out of order.
 func RecordOf(r *kgo.Record) Record {
 	headers := make(map[string]string, len(r.Headers))
 	for _, h := range r.Headers {

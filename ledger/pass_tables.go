@@ -4,9 +4,9 @@ package ledger
 // passEvent, passReceipt, passInbox, passVersion and passCount. Each reads its table page by page, and returns counts and findings. A
 // finding is a difference that a person should look at, such as a sent event that its topic lacks.
 //
-// An incremental run builds on an earlier run, its base. Events that the base has checked completely are "proven", and only their
-// totals are kept, in tallies. The run reads the rows that are new or still open. It also checks a small part of the proven rows again,
-// the "slice", which is a different part in each run.
+// An incremental run builds on an earlier run, its base. Events that the base has checked completely are "proven", and only their totals
+// are kept, in tallies. The run reads the rows that are new or still open. It also checks a small part of the proven rows again. This
+// part is the "slice", and each run takes a different one.
 
 import (
 	"context"
@@ -59,7 +59,7 @@ type classified struct {
 // missingEvent is a sent event whose Kafka record the run has not found so far.
 type missingEvent struct {
 	Finding
-	New bool `json:"new"` // its record may lie below the offsets that the run has read
+	New bool `json:"new"` // the record may lie below the offsets that the run has read, so readEarlier looks for it
 }
 
 // passEvent finds out how far each event of the outbox has got: whether it was sent, is in its topic, and was handled by each consumer.
@@ -71,7 +71,8 @@ func (r *run) passEvent(ctx context.Context) error {
 // classify does the work of passEvent for one page. If a sent event seems to be missing from its topic, its record may lie before the
 // offsets that this run has read. So classify reads those earlier records before it reports the event.
 func (r *run) classify(ctx context.Context, g ranges) (page, error) {
-	if g.empty { // planning this statement is most of the cost of a small run
+	// Skip the statement for an empty page, because planning it is most of the cost of a small run.
+	if g.empty {
 		return page{}, nil
 	}
 	classifier := r.classifier(r.evidenceDB())
@@ -105,9 +106,13 @@ func (r *run) classify(ctx context.Context, g ranges) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	// Classify the page again if the earlier records can change the result. That is so if they include an event that seemed missing. It
-	// is also so if records were read, but an event of the slice is still unseen. Finding an event of the slice changes nothing, because
-	// it already counts as found.
+	// The page was classified before readEarlier read its records. Classify the page again in two cases:
+	//   - readEarlier has found the record of an event that seemed missing. The event must not be reported as missing.
+	//   - readEarlier has read some records, but an event of the slice is still unseen. checkUnseen must judge this event by a result
+	//     that takes those records into account.
+	//
+	// If readEarlier has only found the unseen events of the slice, the result stands. These events are proven, so the first
+	// classification has already counted them as found.
 	unseen = slices.DeleteFunc(unseen, read.has)
 	if slices.ContainsFunc(missing, read.has) || len(read) > 0 && len(unseen) > 0 {
 		return r.classify(ctx, g)
@@ -182,7 +187,8 @@ type inboxPlaces struct {
 // inboxSlice returns how many old inbox rows an incremental run checks again.
 func (r *run) inboxSlice() int64 { return r.plan.SliceSize * int64(max(len(r.plan.Consumers), 1)) }
 
-// passInbox finds inbox rows whose event is not in the outbox: a consumer has handled an event for which there is no record of writing.
+// passInbox finds inbox rows whose event is not in the outbox: a consumer has handled an event that, as far as the outbox shows, was
+// never written.
 func (r *run) passInbox(ctx context.Context) error {
 	base, size := r.plan.Base, r.config.PageSize
 	return walk(ctx, r, PassInbox, "", func(ctx context.Context, at *inboxPlaces) (found page, err error) {
@@ -212,7 +218,8 @@ func (r *run) passInbox(ctx context.Context) error {
 	})
 }
 
-// inboxPage checks one page of the inbox, and returns where it ends. rows is the start of the statement, which selects the page.
+// inboxPage checks one page of the inbox, and returns where it ends. The parameter rows is SQL that selects the page's rows. inboxSQL is
+// appended to it, and checks them.
 func (r *run) inboxPage(ctx context.Context, rows string, args ...any) (page, *inboxPlace, error) {
 	var found struct {
 		counts

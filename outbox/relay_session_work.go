@@ -1,9 +1,9 @@
 package outbox
 
 // This file has the jobs of a running relay: read events from the outbox, send them, and record the progress. The loop in
-// relay_session.go calls the start functions in each turn. They follow one pattern: check that the job is due, ask the engine for a
-// plan, and run the slow part in another goroutine with s.async. The function that the slow part returns runs back in the loop, so it
-// can change the session's state without a lock.
+// relay_session.go calls the start functions in each turn. They follow one pattern: check that the job is due, ask the engine for a plan,
+// and run the slow part in another goroutine with s.async. The slow part returns a function, which runs in the loop's goroutine and can
+// therefore change the session's state without a lock.
 //
 // Terms:
 //   - A shard is a part of the outbox that one relay owns at a time. Its frontier says how far it has been read.
@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// Most reads are cheap, and look only at recently ended transactions. A thorough read searches every shard. After thoroughPause,
-	// the next read is a thorough one.
+	// Most reads are cheap, and look only at recently ended transactions. A thorough read searches every shard. When thoroughPause has
+	// passed since the last thorough read, the next read is thorough again.
 	thoroughPause = time.Second
 
 	// A cheap read can return only a limited number of events. So after a read that finds at least manyEvents, the next is thorough.
@@ -40,8 +40,11 @@ func (s *session) startRead() {
 	if !s.due(&r.statementState) {
 		return
 	}
-	// Do not read if a session that runs once has read all its events. Also wait while the versions differ. An operator has then changed
-	// something, such as a parked event, and the engine must apply that change first.
+	// Do not read if this is a session of RunOnce, and it has read all its events (intakeDrained).
+	//
+	// Also wait until the engine has applied the changes of operators. Each change, such as a pause or an edit of a parked event, raises
+	// the version number in the table outbox_control. r.version is the number that the last read saw, and s.engine.Version is the number
+	// that the engine has applied. While the two differ, the engine is out of date.
 	if r.intake == intakeDrained || r.version != s.engine.Version {
 		if r.intake != intakeFull {
 			s.wakeBy(s.now) // the read stays due
@@ -52,8 +55,8 @@ func (s *session) startRead() {
 	if !ok {
 		r.intake = intakeFull
 		s.listener.mute(false) // reads also report free shards, so without reads the relay needs notifications
-		// The engine has no free memory, or no shard. Without reads, the relay would not notice the changes of operators. So ask for them
-		// separately, because a change may free memory.
+		// The engine has no free memory, or no shard. Without reads, the relay would not notice the changes of operators. So readControl
+		// asks for these changes separately, because a change may free memory.
 		if !s.once && s.parking.ready(s.now) && !s.now.Before(r.controlAt) {
 			r.controlAt = s.now.Add(max(s.sub.config.PollInterval, storePause))
 			s.readControl()
@@ -91,7 +94,7 @@ func (s *session) takeRead(p engine.ReadPlan, res engine.ReadResult) {
 	r, now := &s.reads, time.Now()
 	s.sub.timers.Notice(res.LastTimer)
 	if res.FreeShards > r.freeShards {
-		wakeup.Nudge(s.sub.freed) // claim the free shards; a muted listener gets no notification about them
+		wakeup.Nudge(s.sub.freed) // claim the free shards; while notifications are off (mute), only reads report them
 	}
 	r.freeShards = res.FreeShards
 	r.controlAt = now.Add(max(s.sub.config.PollInterval, storePause))
@@ -232,7 +235,7 @@ func (s *session) release() {
 		return
 	}
 	s.storing.running = true
-	announces := s.phase != stopping // finish announces the shards when this relay has stopped claiming
+	announces := s.phase != stopping // during a shutdown, the method finish announces them, after this relay has stopped claiming
 	s.async(func(ctx context.Context) func() {
 		err := s.progress.Release(ctx, of)
 		if err == nil && announces {
@@ -249,14 +252,17 @@ func (s *session) release() {
 	})
 }
 
-// announce tells the listening relays that shards are free. The others find out when they next renew their lease.
+// announce tells the listening relays that shards are free. Relays that do not listen for notifications find out when they next renew
+// their lease.
 func (s *session) announce(ctx context.Context) error {
 	return s.register.Announce(ctx, wakeUpChannel(s.sub.config.Schema), shardsFreed)
 }
 
-// startStore begins to save the frontiers, from which a restarted relay continues. A topic that cannot be sent to for now has its own
-// frontier, called a lane. The lanes are saved first. Otherwise, after a crash between the two writes, the relay would skip the events of
-// these topics.
+// startStore begins to save the frontiers, from which a restarted relay continues. A topic that takes no events for now has its own
+// frontier, called a lane, and the shard's frontier moves on without that topic.
+//
+// The lanes are saved first, and the shards' frontiers second. In the other order, a crash between the two writes would leave a frontier
+// beyond the topic's unsent events and no lane, so the relay would skip these events.
 func (s *session) startStore() {
 	if s.engine.StoreNow() {
 		s.storing.at = s.now

@@ -54,13 +54,13 @@ type Subscriber struct {
 	running sync.WaitGroup
 	mu      sync.Mutex // keeps a run from starting while Close begins to wait
 
-	batches      sync.Map // token -> *Batch
+	batches      sync.Map // the live batches, for Resolve: the value of BatchTokenKey -> *Batch
 	stats        *counters
-	stillFor     time.Duration // a loop without a step for this long is stuck
+	stillFor     time.Duration // the relay counts as not alive if its loop has made no step for this long
 	outages      *outages
 	databaseDown atomic.Bool
 	anchor       atomic.Pointer[string]                // identifies the running database that the last session used
-	failedTurns  atomic.Int32                          // how often the relay has left its shards to another since the broker last answered
+	failedTurns  atomic.Int32                          // how often the relay has given way to another relay since the broker last answered
 	emptied      atomic.Pointer[postgres.EmptiedError] // set if rows that Millrace's tables must have are gone
 
 	clusterSlot //nolint:unused // package transport reaches it through a promoted method
@@ -146,8 +146,8 @@ func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 // RunOnce tries to send each pending event once, at most limit events, and returns the number of receipts written. Use it in
 // tests and scheduled jobs, with or without Subscribe. It fires the due timers first.
 //
-// It calls handle, from several goroutines, with each message that Subscribe would emit. An error from handle nacks the message.
-// After ctx has ended, it waits little longer than CloseTimeout for a call that hangs.
+// It calls handle, from several goroutines, with each message that Subscribe would emit. An error from handle nacks the message. If a
+// call of handle hangs after ctx has ended, RunOnce stops waiting for it shortly after CloseTimeout.
 //
 // It returns ErrLeaseHeld if other relays own all shards. Otherwise it joins the errors of the database and of handle. sent is
 // valid even if err is not nil.

@@ -68,8 +68,8 @@ func (c *PublisherConfig) open(topic string, messages []*message.Message) (strin
 	return topic, messages, nil
 }
 
-// newInsertion checks the events first, because a failure in SQL would abort the caller's transaction. The error lists every
-// problem and is permanent.
+// newInsertion checks the messages and converts them to rows. It checks them before any SQL runs, because a failure in SQL would abort
+// the caller's transaction. The error lists every problem and is permanent.
 func newInsertion(topic string, messages []*message.Message, parse parser, maxRecordBytes int) (insertion, error) {
 	in := insertion{rows: make([]stored.Event, 0, len(messages)), sizes: make([]int, 0, len(messages))}
 	errs := []error{event.ValidateTopic(topic)}
@@ -247,7 +247,8 @@ func orNull[T comparable](v T) any {
 	return v
 }
 
-// unreadable makes Watermill's SQL subscriber fail on each poll. Otherwise it would silently find nothing.
+// unreadable is the statement that SelectQuery returns. It makes Watermill's SQL subscriber fail on each poll. Otherwise that subscriber
+// would silently find nothing.
 const unreadable = `do $$ begin raise exception 'the outbox is read by outbox.Subscriber, not by a subscriber of watermill-sql'; end $$`
 
 // SchemaAdapter makes Watermill's SQL publisher write to the outbox. Use it if you already create that publisher on your transaction,

@@ -34,7 +34,7 @@ type Publisher struct {
 var _ message.Publisher = (*Publisher)(nil)
 
 // NewPublisher returns a publisher that writes in tx, or ErrNoTx if tx is nil. Use it where the messages' contexts do not carry the
-// transaction. Otherwise your pipeline's Outbox serves every transaction. The logger may be nil.
+// transaction. If they do carry it, use your pipeline's Outbox, which works with every transaction. The logger may be nil.
 func NewPublisher(tx *sql.Tx, config PublisherConfig, logger watermill.LoggerAdapter) (*Publisher, error) {
 	if tx == nil {
 		return nil, fmt.Errorf("outbox: publisher: %w", ErrNoTx)
@@ -190,9 +190,9 @@ type PublisherConfig struct {
 	// round trips. The default is DefaultMaxRows, and the limit is 5041.
 	MaxRows int
 
-	// Insert is an optional prepared statement from PrepareInsert, which saves a round trip with lib/pq. It is used when you publish
-	// one event, not several. If the event needs its aggregate's next version, getting the version takes a second statement. The
-	// default is nil, which works behind every pooler.
+	// Insert is an optional prepared statement from PrepareInsert, which saves a round trip with lib/pq. It is used only by calls that
+	// publish a single event. If the event needs its aggregate's next version, getting the version takes a second statement. The default
+	// is nil, which works behind every pooler.
 	Insert *sql.Stmt
 
 	// Tracer records each write, and stores the trace of the message's context with the event. That metadata counts towards

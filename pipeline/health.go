@@ -45,8 +45,9 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 //   - A consumer has waited 15 s to join its group. A member without partitions and a wait for a missing topic are healthy.
 //   - A consumer has been reading lost events again for 15 s, or has stood for 15 s at an offset that another database committed.
 //
-// Health notices that a partition makes no progress by comparing with earlier calls, so call it at least every 10 s. It returns within
-// 3 s and is safe for concurrent use. In a liveness probe, fail only on ErrHandlerHangs, because a restart solves no other problem.
+// Call Health at least every 10 s. It finds a partition that makes no progress only if it can compare with earlier calls. Health returns
+// within 3 s and is safe for concurrent use. In a liveness probe, fail only on ErrHandlerHangs, because a restart solves no other
+// problem.
 func (p *Pipeline) Health(ctx context.Context) error {
 	if !p.Router().IsRunning() {
 		return prefixed(p.router.Health(ctx))

@@ -66,9 +66,10 @@ type Pipeline struct {
 // Set db.SetMaxIdleConns to the number of events that are handled at the same time. By default, database/sql keeps only two idle
 // connections, so most events must open a new one.
 //
-// If you limit the pool with db.SetMaxOpenConns, the handlers' transactions leave two connections free, or one in a pool of two or three.
-// Free connections serve the relay, the storing of failed events, and statements that handlers run on db. If db comes from pgxtx.OpenDB,
-// call neither method: set the size of its pgx pool instead.
+// If you limit the pool with db.SetMaxOpenConns, the handlers' transactions leave two connections free. If the limit is 2 or 3, they
+// leave only one. Free connections serve the relay, the storing of failed events, and statements that handlers run on db.
+//
+// If db comes from pgxtx.OpenDB, do not call SetMaxIdleConns or SetMaxOpenConns. Set the size of its pgx pool instead.
 func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Pipeline, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("pipeline: invalid Config: %w", err)

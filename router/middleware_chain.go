@@ -27,8 +27,8 @@ var errCopied = fmt.Errorf("router: %w: the delivery was interrupted, and its me
 func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		h = wrap(h, c.inner)
-		// The core must know whether h contains a user's middleware, to watch it for mistakes. This includes middleware that was added
-		// to Watermill's router after the consumer.
+		// The core must know whether h contains a user's middleware, because the core watches such middleware for mistakes. A user's
+		// middleware includes any that was added to Watermill's router after the consumer.
 		wrapped := c.routes == nil || c.routes[topic].Wrapped() || order.Wraps(h, c.handlers[topic])
 		steps := r.steps(c, topic)
 		steps.KeyQueues = keyQueues
@@ -40,7 +40,7 @@ func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.Handle
 			}
 			copied := message.HandlerNameFromCtx(msg.Context()) == "" // earlier middleware has dropped the context, as msg.Copy does
 			err := core.Handle(msg)
-			if err == nil && copied && isNacked(msg) { // only a copy was nacked, so after nil the router would ack the original
+			if err == nil && copied && isNacked(msg) { // only a copy was nacked: without an error, the router would ack the original
 				err = errCopied
 				reported.Do(func() { r.logger.Error("Middleware passes on a copy of each message", err, middleware.LogFields(msg)) })
 			}
@@ -56,7 +56,7 @@ func (r *Router) chain(c *consumer, topic string, keyQueues bool) message.Handle
 	}
 }
 
-// withIDs puts the middleware in front of h that gives an event_id to the records of other producers.
+// withIDs wraps h in middleware that gives an event_id to the records of other producers.
 func (r *Router) withIDs(c *consumer, h message.HandlerFunc) message.HandlerFunc {
 	if r.mounted { // the handlers are on a Watermill router that the user runs
 		h = middleware.IDFromUUID(h)

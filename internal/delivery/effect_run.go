@@ -71,8 +71,8 @@ func (r *effectRun) run(ctx context.Context, tx *sql.Tx) error {
 	return r.withFollowUps(ctx, tx)
 }
 
-// withFollowUps takes care of the follow-ups: the events that the handler writes or returns. They inherit metadata from the handled
-// event, and the returned ones are written to the outbox. If an operator has asked to handle the event a second time (row.Again),
+// withFollowUps takes care of the follow-ups: the events that the handler writes or returns. Follow-ups inherit metadata from the handled
+// event. withFollowUps writes the returned ones to the outbox. If an operator has asked to handle the event a second time (row.Again),
 // follow-ups that the outbox has from the first time are left out.
 func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	inherited := handled(r.event, r.metadata)
@@ -99,8 +99,9 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	return r.effect.publish(ctx, r.event, r.metadata, produced, follow, again)
 }
 
-// withSkip gives the handler the message with the transaction and a fresh copy of the metadata. If no route matches the event's type,
-// it records the event as skipped. It decides this after the handler's middleware has run, which may change the type.
+// withSkip gives the handler the message with the transaction and a fresh copy of the metadata. If no route matches the event's type, it
+// records the event as skipped. withSkip decides this only after the handler's middleware has run, because the middleware may change the
+// type.
 func (r *effectRun) withSkip(ctx context.Context, tx *sql.Tx) ([]*message.Message, error) {
 	d, msg := r.delivery, r.delivery.Message
 	msg.SetContext(ctx)

@@ -34,14 +34,18 @@ type Middleware struct {
 	logger  watermill.LoggerAdapter
 
 	lostContexts outage.Log
-	released     atomic.Bool // Hold has returned an error, which a PoisonQueue may have turned into an ack
+	// released is true once Hold has returned an error for any message. A PoisonQueue may turn that error into an ack, so from then on
+	// Emit trusts only the acks of events that the inbox has recorded.
+	released atomic.Bool
 
 	mu   sync.Mutex
-	held []string          // the event_ids of the messages in Hold
-	sent map[sentEvent]int // counts the messages sent to a router, so that HasNoTransaction can identify one without its context
+	held []string // the event_ids of the messages in Hold
+	// sent counts the messages on their way through a user's router, by event_id and by whether their consumer uses transactions.
+	// HasNoTransaction reads it to find out whether a message that has lost its context needs a transaction.
+	sent map[sentEvent]int
 }
 
-// NewMiddleware returns a Middleware. Closing the channel ends the wait of the messages in Hold.
+// NewMiddleware returns a Middleware. When the channel closing is closed, the messages in Hold stop waiting.
 func NewMiddleware(closing <-chan struct{}, logger watermill.LoggerAdapter) *Middleware {
 	return &Middleware{closing: closing, logger: logger, sent: map[sentEvent]int{}}
 }
@@ -68,8 +72,8 @@ func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 
 // Serve handles one message of the Subscription. next is the user's handler, and chain is next with Subscription.Chain around it.
 //
-// If chain fails, the event must be delivered again. Serve then nacks the message instead of returning the error, which an outer Retry
-// or PoisonQueue would act on. It passes the error to report, unless a shutdown or a rebalance has caused it.
+// If chain fails, the event must be delivered again. Serve then nacks the message and does not return the error, because an outer Retry
+// or PoisonQueue would act on a returned error. Serve passes the error to report, unless a shutdown or a rebalance has caused the error.
 func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFunc, report func(error)) ([]*message.Message, error) {
 	GrowStack(false) // the router starts a goroutine for each message
 	d := New(msg)

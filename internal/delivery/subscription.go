@@ -44,8 +44,8 @@ var (
 // passes the ack or nack back. Begin with Emit. A Subscription is safe for concurrent use.
 //
 // The real work happens in the router's middleware (the chain), which runs the handler and records the event in the inbox table.
-// Subscription and chain communicate through a messageState in the message's context. It tells the chain which consumer the message
-// belongs to, and tells the Subscription whether the event was recorded before its ack.
+// Subscription and chain communicate through a messageState in the message's context. The messageState tells the chain which consumer the
+// message belongs to, and tells the Subscription whether the event was recorded before its ack.
 type Subscription struct {
 	// Chain is what the pipeline's Middleware puts around the handler. OwnSettings is true if the consumer has settings that a chain
 	// built by the user would ignore. Set both before the first Emit.
@@ -93,7 +93,9 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		msg.Nack()
 		return
 	}
-	if KnownByUUID(msg) { // it has no event_id of its own: use its UUID, or the id under which NoTransaction has recorded it
+	// The message may have no event_id of its own. chooseID then gives it one: its UUID, or the id under which the consumer has recorded
+	// it while it had NoTransaction.
+	if KnownByUUID(msg) {
 		if err := s.chooseID(msg); err != nil {
 			if !isStop(ctx, err) {
 				s.config.Outage.Notice(err)
@@ -114,7 +116,9 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	defer endReservation()
 	sent.SetContext(context.WithValue(ctx, messageStateKey{}, state))
-	// Count the message until it reaches the middleware. If it loses its context on the way, the count shows that it needs a transaction.
+	// A user's middleware may drop the context before the message reaches the pipeline's Middleware. Middleware then calls
+	// HasNoTransaction to learn whether the handler may run without a transaction. HasNoTransaction has only the event_id to go by. So
+	// count this event_id as one that needs a transaction, until the message arrives with its context or is answered.
 	state.counted = sentEvent{msg.Metadata[event.IDKey], true}
 	s.middleware.count(state.counted, 1)
 	defer state.arrive()
@@ -153,8 +157,8 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 }
 
 // settleUnrecorded handles a message that was acked although the inbox has not recorded it, for example by a user's filter. It logs the
-// mistake, and returns whether the ack may be passed on. If the event was waiting in the inbox for a retry, it becomes a dead letter.
-// Otherwise its unfinished row would block the later events of its key for ever.
+// mistake, and returns whether the ack may be passed on. If the event was waiting in the inbox for a retry, settleUnrecorded makes it a
+// dead letter. Without this step, the event's unfinished row would block the later events of its key for ever.
 func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 	d := New(msg)
 	d.Identify(s.config.Name)
@@ -171,8 +175,8 @@ func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 }
 
 // compareNames logs an error if the consumer seems to have been renamed by accident. With a plain Watermill subscriber, Dedup stores
-// inbox rows under the handler's name. With a pipeline's Subscriber, it uses the subscriber's name. If only the handler's name has
-// rows, old events would not be recognised as duplicates. compareNames must run before the first event gets a row.
+// inbox rows under the handler's name. With a pipeline's Subscriber, Dedup stores them under the subscriber's name. If only the handler's
+// name has rows, old events would not be recognised as duplicates. compareNames must run before the first event gets a row.
 func (s *Subscription) compareNames(ctx context.Context, handler string) {
 	if handler == s.config.Name || inbox.ValidateConsumer(handler) != nil {
 		return

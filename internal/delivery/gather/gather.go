@@ -2,8 +2,8 @@
 // uses it for the inbox rows of one subscription, where each goroutine delivers one message.
 //
 // A goroutine calls [Gatherer.Join] with its row, and so becomes a member of the group that is currently open. It then waits in
-// [Member.Written], and finally calls [Member.Finish]. The group's first member, its leader, runs the statement for all. It does so
-// when the group is full or its earliest deadline has come, and the previous group is written.
+// [Member.Written], and finally calls [Member.Finish]. The group's first member, its leader, runs the statement for all. The leader waits
+// until the group is full or the earliest deadline of its members has come. It also waits until the previous group is written.
 //
 // A row that the statement does not store is "left out". Its goroutine must then handle the message by itself, after the previous
 // member of its key has finished. Members of the same key that still wait are left out too, so that they cannot overtake it.
@@ -47,16 +47,16 @@ type group[Row any] struct {
 // Member is one row's place in a group. The goroutine that has joined calls Written and then Finish.
 type Member[Row any] struct {
 	gatherer *Gatherer[Row]
-	leads    bool
+	leads    bool // it is the group's first member, and runs the statement
 	finished chan struct{}
 	failed   atomic.Bool
 
 	// The gatherer's mutex guards these.
 	row    Row
 	group  *group[Row]
-	before *Member[Row]
+	before *Member[Row] // the previous member of the same key, or nil
 	fate   fate
-	behind bool // an earlier member of its key was left out, although this row may be written
+	behind bool // an earlier member of the same key was left out; this member's own row may still have been written
 }
 
 // fate says what has become of a member's row.
@@ -114,9 +114,9 @@ func (g *Gatherer[Row]) add(m *Member[Row], id string, before *Member[Row], due 
 	return true
 }
 
-// blocks reports whether the key's next member must wait until m has finished. That is so if m, or an earlier member of its key, was left
-// out. The message that was left out may still fail and be parked in the inbox. The next row must be inserted after that, so that its
-// statement sees the parked event and does not overtake it.
+// blocks reports whether the key's next member must wait until m has finished. The next member must wait if m, or an earlier member of
+// its key, was left out. The message that was left out may still fail and be parked in the inbox. The key's next row must not be inserted
+// before then, or its statement would miss the parked event and overtake it.
 func (m *Member[Row]) blocks() bool { return m != nil && (m.fate == leftOut || m.behind) }
 
 // advance moves the group's deadline to due, if due is earlier. The group may be nil.
@@ -207,8 +207,9 @@ func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 	for _, m := range p.members {
 		m.behind = m.before.blocks()
 	}
-	// Leave out the affected members of the next group right now, so that further members of their keys wait in Join. Otherwise a busy
-	// key would keep adding members behind them, and each of those would be left out in turn.
+	// The open group may have members that follow a member that was just left out. Leave these followers out right now, so that further
+	// members of their keys wait in Join. Otherwise a busy key would keep adding members behind the followers, and each added member
+	// would be left out in turn.
 	if g.open != nil && g.open.leaveFollowers() {
 		g.open.advance(time.Now())
 	}
@@ -219,7 +220,7 @@ func (g *Gatherer[Row]) end(p *group[Row], ids []string) {
 // delivered again first.
 func (m *Member[Row]) Finish(ok bool) {
 	m.gatherer.mu.Lock()
-	m.row, m.group, m.before = *new(Row), nil, nil // or a busy key would keep all its rows in memory
+	m.row, m.group, m.before = *new(Row), nil, nil // otherwise a busy key would keep all its rows in memory
 	m.gatherer.mu.Unlock()
 	m.failed.Store(!ok)
 	close(m.finished)

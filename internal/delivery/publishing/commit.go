@@ -76,10 +76,10 @@ func (p *Publisher) isAway(ctx context.Context) bool {
 
 // forOneStatement prepares the messages for a single INSERT without a transaction. It returns nil if they need a transaction:
 //   - The list has too many messages or bytes.
-//   - A message may be a poison copy (poison.go). An earlier statement then takes a lock against erasure, which must last until the
-//     commit.
-//   - The caller has chosen an event_id. After a failure, the caller can ask outbox.Lookup whether this id was stored. An INSERT that
-//     reaches the server late could commit after the answer "no".
+//   - A message may be a poison copy (poison.go). A statement before the INSERT then takes a lock that makes an erasure wait. This lock
+//     must last until the INSERT has committed.
+//   - The caller has chosen an event_id. After a failure, the caller can ask outbox.Lookup whether this id was stored. Without a
+//     transaction, an INSERT that reaches the server late could still commit after Lookup has answered "no".
 //   - One of several messages may conflict with a stored event. A conflict would split the list into several statements.
 func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 	if len(c.messages) > outbox.DefaultMaxRows {
@@ -110,14 +110,14 @@ func (c *ownCommit) try(ctx context.Context) error {
 	}
 	return postgres.OnConn(ctx, c.db, func(ctx context.Context, conn *sql.Conn) error {
 		c.connected, c.session.Conn = true, conn
-		// The statement is safe to repeat. Repeat does so after a serialization failure. If pgx has lost the connection, LostWhileIdle
-		// makes OnConn take another.
+		// The statement is safe to run again. Repeat runs it again after a serialization failure. If pgx has lost the connection,
+		// LostWhileIdle makes OnConn try another connection.
 		return postgres.LostWhileIdle(ctx, conn, postgres.Repeat(ctx, postgres.DefaultAttempts, func() error { return c.inOneStatement(ctx) }))
 	})
 }
 
-// askPool finds out whether the pool needs a transaction even for a single INSERT, as lib/pq does behind a pooler. It stores the answer
-// in needsBegin.
+// askPool finds out whether the pool needs a transaction even for a single INSERT. For example, lib/pq needs one behind a pooler. askPool
+// stores the answer in needsBegin.
 //
 // The first answer is never replaced. Otherwise a Publish could switch to a transaction after an INSERT with an unknown outcome. The
 // transaction would choose new ids, and so could store the events twice.

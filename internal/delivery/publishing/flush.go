@@ -85,8 +85,9 @@ func (p *Publisher) Flush(ctx context.Context) {
 	}
 }
 
-// unsent returns the backlog of each topic that has one. It gives the query ages instead of times, because the database's clock may
-// differ from ours. The query may continue briefly after ctx ends, so that Flush still has a result to log.
+// unsent returns the backlog of each topic that has one. The query gets each period as two ages, such as 5 s ago, and not as two times,
+// because the database's clock may differ from ours. The query may continue briefly after ctx ends, so that Flush still has a result to
+// log.
 func (p *Publisher) unsent(ctx context.Context, topics map[string]period) ([]backlog, error) {
 	ctx, end := postgres.Outlast(ctx, postgres.LastWords)
 	defer end()

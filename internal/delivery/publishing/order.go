@@ -42,7 +42,8 @@ func (p *Publisher) place(topic string, drafts ...*draft) error {
 	}
 	var ids pq.StringArray
 	for _, d := range keyless {
-		// With one shard, any id fits. A derived id is still changed, because every release must derive the same id.
+		// With one shard, any id fits, so a random id stays as it is. A derived id (see origin) is changed even then, because every
+		// release of Millrace must derive the same id for the same event.
 		if d.placed = shards == 1 && d.origin == random; !d.placed {
 			ids = append(ids, d.id())
 		}
@@ -71,5 +72,5 @@ func (p *Publisher) countShards(ctx context.Context) (shards int64, err error) {
 		shards, err = queryNumber(ctx, postgres.Statement("select count(shard) from {{schema}}.outbox_shard", p.schema))
 		p.shards.Store(shards)
 	}
-	return max(shards, 1), err // a table that somebody has emptied stops the relay, and must not stop writers too
+	return max(shards, 1), err // at least 1: an emptied outbox_shard stops the relay, but must not stop writers too
 }

@@ -27,8 +27,8 @@ const (
 	listCopySQL    = `insert into {{schema}}.outbox_copy (id_prefix, original) values ($1::text, $2::text) on conflict do nothing`
 )
 
-// findOriginal sets d.original if the draft is a poison copy. It reports whether the draft's content is erased: either in the original,
-// or in the received event whose event_id the draft still has.
+// findOriginal sets d.original if the draft is a poison copy. It reports whether the draft copies an erased event. That event is either
+// the original, or the received event whose event_id the draft still has.
 //
 // Metadata alone does not prove a copy. A handler may copy a poison copy's metadata into a new event of its own, a follow-up.
 // findOriginal recognises a follow-up by its different UUID and different payload.
@@ -80,8 +80,8 @@ func (d *draft) link() {
 	}
 }
 
-// linkDerived records a poison copy in the table outbox_copy if its id is derived. A derived id lacks the prefix that link sets, so
-// erasure needs this row to find the copy.
+// linkDerived records a poison copy in the table outbox_copy if the copy's id is derived, that is, computed from the event being handled.
+// A derived id lacks the prefix that link sets, so erasure needs this row to find the copy.
 func (p *Publisher) linkDerived(d *draft) error {
 	if d.origin != derived || d.original == "" {
 		return nil

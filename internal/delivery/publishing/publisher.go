@@ -74,7 +74,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 }
 
 // dropLentUUIDs empties the UUID of each message that had none inside its envelope. envelope.OpenAll has given such a message the
-// envelope's random UUID. Only the outbox's own publishers need that, because they use the UUID as the default event_id.
+// envelope's random UUID. Only the outbox's own publishers need this lent UUID, because they use a message's UUID as its default
+// event_id.
 func dropLentUUIDs(opened, messages []*message.Message) {
 	for i, content := range opened {
 		if content != messages[i] && content.UUID == messages[i].UUID {
@@ -83,7 +84,8 @@ func dropLentUUIDs(opened, messages []*message.Message) {
 	}
 }
 
-// Close does nothing. A Watermill router closes the publisher of each handler that ends, and the other users must continue.
+// Close does nothing. A Watermill router closes the publisher of each handler that ends, and the other users of this publisher must be
+// able to continue.
 func (*Publisher) Close() error { return nil }
 
 // ReplacesKeys is a marker that outbox.WithKeys looks for. WithKeys then calls its key function for every message, even for a message

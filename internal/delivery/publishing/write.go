@@ -55,7 +55,9 @@ const (
 
 // newDraft wraps msg, which must be a copy, because it is changed. The id counts as chosen until identify has examined it.
 func newDraft(msg *message.Message) *draft {
-	header.DecodeBinary(msg) // a plain Watermill subscriber does not undo the encoding of sealed, so the message may still have it
+	// The message may come from an earlier Publish, in which sealed has encoded its binary values. A plain Watermill subscriber does not
+	// decode them, so decode them here.
+	header.DecodeBinary(msg)
 	return &draft{Message: msg, origin: chosen}
 }
 
@@ -126,7 +128,8 @@ func (p *Publisher) identify(topic string, d *draft) {
 	}
 }
 
-// renew gives the draft a random id. Consumers know a dead-letter record by the beginning of its id, so that part stays.
+// renew gives the draft a random id. Consumers recognise a dead-letter record by the prefix of its id, so a dead-letter record keeps this
+// prefix.
 func (d *draft) renew() {
 	d.Metadata[event.IDKey], d.origin, d.placed = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random, false
 	d.link()
@@ -149,9 +152,9 @@ func (d *draft) mayConflict() bool {
 	return d.origin != random || d.Metadata[event.AggregateVersionKey] != ""
 }
 
-// unwritten returns the drafts that must still be written, which is usually all of them. If an operator has an event handled a second
-// time, it leaves out the events that the handler wrote the first time. It does so even if their payloads have changed, because resolve
-// would otherwise store them as new events.
+// unwritten returns the drafts that must still be written, which is usually all of them. An operator can ask for an event to be handled a
+// second time. unwritten then leaves out the events that the handler wrote the first time. It leaves them out even if their payloads have
+// changed, because resolve would otherwise store them as new events.
 func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
 	var asked []*message.Message
 	for _, d := range drafts {
@@ -184,7 +187,8 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 	ctx, written := drafts[0].Context(), 0
 	for limit := outbox.DefaultMaxRows; len(drafts) > 0; {
 		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
-		// Only resolve sets unindexed, and the next part then has just that draft. So the flag of part[0] holds for the whole part.
+		// The flag unindexed of part[0] is valid for the whole part. Only resolve sets this flag, and after resolve the limit is 1, so a
+		// draft with the flag is alone in its part.
 		n, storedID, err := p.outbox.WriteUntilConflict(topic, sealed(part...), part[0].unindexed)
 		if err != nil {
 			return err

@@ -36,8 +36,9 @@ var (
 // crowding watches a full partition. The partition's mutex guards the fields.
 type crowding struct {
 	timer *time.Timer // nil unless the partition is full
-	log   outage.Log  // spaces out repeated lines; it is not reset when the partition has room, so the same key is logged ever more rarely
-	key   queueKey    // the key that log is about
+	// log spaces out repeated lines. It is not reset when the partition has room again, so the same key is logged ever more rarely.
+	log outage.Log
+	key queueKey // the key that was logged last; another key resets the field log
 }
 
 // watchCrowding starts the watch if the partition is full, and otherwise ends it. The caller holds the mutex.
@@ -51,7 +52,8 @@ func (p *Partition) watchCrowding() {
 	}
 }
 
-// reportCrowding logs a key that has most of the unhandled records, while workers are free for other keys.
+// reportCrowding logs a key that has more than half of the unhandled records. It logs only if there are fewer keys in memory than
+// workers, so that some workers are idle.
 func (p *Partition) reportCrowding() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

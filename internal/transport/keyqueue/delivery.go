@@ -27,8 +27,8 @@ const (
 	undelivered
 )
 
-// work is the loop of one worker: it takes the next ready queue, and delivers its first record. shared limits these workers together
-// with those that retry events from the inbox. It may be nil.
+// work is the loop of one worker: it takes the next ready queue, and delivers its first record. shared is a common limit for these
+// workers and for the workers that retry events from the inbox. shared may be nil.
 func (w *Workers) work(shared *transport.Workers, stopped <-chan struct{}) {
 	for {
 		q, ok := w.ready.pop()
@@ -103,8 +103,9 @@ func (p *Partition) stepAside(q *queue, aside transport.Aside, msg *message.Mess
 	})
 }
 
-// hurry tells the consumer to store the messages that have stepped aside now, if the partition is full or stopped. They wait for
-// further records to share their statement, and none would come. The caller holds the mutex.
+// hurry ends the wait of the messages that have stepped aside, if the partition is full or stopped. These messages wait for further
+// records to share their statement, but a full or stopped partition gets no further records. So hurry tells the consumer to store the
+// messages at once. The caller holds the mutex.
 func (p *Partition) hurry() {
 	if p.lastAside != nil && (p.full || p.stopped) {
 		p.lastAside.Hurry()

@@ -45,8 +45,11 @@ type Partition struct {
 	listed  int        // how many of the queues are in Workers.ready
 	standby []*queue   // queues that wait for a place in Workers.ready: see makeReady
 
-	lastAside transport.Aside // the latest message that has stepped aside; nil after hurry
-	crowding  crowding
+	// lastAside is the latest message that has stepped aside. Such messages wait for more records to share their statement. When no more
+	// records can come, the method hurry tells the consumer through lastAside to stop waiting, and sets lastAside to nil.
+	lastAside transport.Aside
+	// crowding watches whether the records of one key keep the partition full, and logs that key (crowding.go).
+	crowding crowding
 }
 
 // pending is a fetched record whose offset cannot be committed yet.
@@ -54,9 +57,11 @@ type pending struct {
 	Position
 	record  any // Record.Content, nil once handled
 	size    int64
-	since   time.Time // its timestamp, or when it was read
+	since   time.Time // the record's timestamp, or the time of the fetch if it has none
 	fetched time.Time
-	alone   bool // a slice has left it out, or it got no ack after stepping aside; it is delivered as a single message
+	// alone means that the record must be delivered as a single message, and not in a slice. It is set if a slice has left the record
+	// out, or if the record got no ack after it had stepped aside.
+	alone bool
 }
 
 // NewPartition returns a partition whose messages carry the values of ctx. End it with Release, or with Drop.
@@ -130,7 +135,7 @@ func (p *Partition) queueKey(record Record) queueKey {
 	}
 }
 
-// IsFull reports whether the partition has reached its memory limit, while its fetching is not paused yet.
+// IsFull reports whether the partition has reached its memory limit and still needs a Pause. It returns false while fetching is paused.
 func (p *Partition) IsFull() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,7 +223,7 @@ func (p *Partition) finish(r *pending) {
 }
 
 // proceed decides what a queue does next:
-//   - It rests if it must first get the answers to messages that have stepped aside.
+//   - It rests, which means that it waits outside the ready lists, if messages that have stepped aside must be answered first.
 //   - After a nack, it is delivered again after a delay.
 //   - If it is empty, it is removed.
 //   - Otherwise it goes to the workers for its next record.

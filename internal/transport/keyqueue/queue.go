@@ -26,10 +26,10 @@ type queue struct {
 
 	// A message can "step aside": the consumer asks for the key's next message before it acks this one, to store both with one
 	// statement. These fields track such messages. delivery.go has the details.
-	aside      []*pending // their records in order, from the first unhandled one on
-	unanswered int        // how many of them have no ack or nack yet
-	last       transport.Aside
-	resting    bool // the queue is in no ready list, and waits for those answers or for new records
+	aside      []*pending      // their records in order, from the first unhandled one on
+	unanswered int             // how many of them have no ack or nack yet
+	last       transport.Aside // the latest of these messages, or nil
+	resting    bool            // the queue is in no ready list: it waits for these messages to be answered, or for new records
 }
 
 // head returns the queue's first record, and the key's latest message that has stepped aside, or nil.

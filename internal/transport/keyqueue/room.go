@@ -5,8 +5,8 @@ package keyqueue
 
 import "time"
 
-// maxUncommitted is how many records, handled or not, a partition may have from its first unhandled record on. Fetching then pauses. This
-// limits how many records are delivered again after a crash.
+// maxUncommitted limits the records whose offsets cannot be committed yet: the first unhandled record of a partition and all later ones,
+// handled or not. Fetching pauses at this number. The limit bounds how many records are delivered again after a crash.
 const maxUncommitted = 10_000
 
 // stock raises the limit of a fast partition above MaxInFlight. After fetching resumes, new records need up to ResumeDelay to arrive.
@@ -19,7 +19,8 @@ type stock struct {
 }
 
 // fit sets wanted to the number of records that the handlers finish in three times delay, at their pace since the last Add. Fetching
-// resumes when half of them are left, which is work for one and a half delays. open is the current number of unhandled records.
+// resumes when half of these records are left. They keep the handlers busy for one and a half times delay, while new records arrive. open
+// is the current number of unhandled records.
 func (s *stock) fit(open int, delay time.Duration) {
 	s.wanted = int(3 * delay * time.Duration(s.open-open) / max(time.Since(s.added), time.Millisecond))
 }

@@ -53,8 +53,8 @@ type part struct {
 	before  transport.Aside
 }
 
-// gather collects up to limit records for a slice, in offset order. It begins with the queue first, and adds other ready queues of the
-// partition. No other worker gets the returned queues until endSlice.
+// gather collects up to limit records for a slice, in offset order. It takes the records of the parameter first, and then those of other
+// ready queues of the partition. No other worker gets the returned queues until endSlice.
 func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,7 +133,7 @@ func (p *Partition) endSlice(queues []*queue, parts []part, records []transport.
 	p.progress(0)
 }
 
-// remove removes the queues that chosen returns true for. It asks in the list's order.
+// remove calls chosen for each queue, in the list's order, and removes the queue if chosen returns true.
 func (l *readyList) remove(chosen func(*queue) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,9 +2,13 @@ package keyqueue
 
 // This file helps to find a record that crashes the process, when a consumer handles slices: several records in one call.
 //
-// After each start, the consumer counts crashes only for the first unhandled records of a partition. So the records before the bad one
-// must get handled, until the bad record is among the first. But slices are collected key by key, and could reach the bad record early
-// after every start.
+// After each start, the consumer counts crashes only for the first few unhandled records of a partition. A bad record further back
+// crashes the process without being counted. Finding it takes several restarts: each run must handle some of the records before the bad
+// one, until the bad record is among the first few.
+//
+// But slices are collected key by key, not in offset order. So a slice could reach the bad record early, and crash the process before the
+// older records of other keys are handled. If that happened after every start, the bad record would never be among the first few, and the
+// crashes would never end.
 //
 // To prevent this, the slices after a start may take only the oldest unhandled records. This range is the window. It grows as records
 // are handled, and stops applying once it is as large as a full slice.
@@ -23,8 +27,8 @@ const windowPatience = 3 * time.Second
 // window is the state of one partition's window. The partition's mutex guards the fields.
 type window struct {
 	over   bool        // the window was given up, and limits no more slices
-	acked  int         // records that were handled as single messages; each widens the window, because slices may be rare
-	beyond []*queue    // ready queues that begin after the window
+	acked  int         // counts the records handled as single messages; each widens the window by one, because slices may be rare
+	beyond []*queue    // the ready queues that must wait, because their first record lies after the window
 	stall  *time.Timer // calls giveUpWindow; runs while beyond is not empty
 }
 

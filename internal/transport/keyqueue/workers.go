@@ -7,8 +7,8 @@
 // Terms:
 //   - A slice is several records that a consumer handles in one call (slices.go).
 //   - A message "steps aside" when the consumer asks for the key's next message before it acks this one (delivery.go).
-//   - A parked event has failed earlier, and is retried from the inbox table. It does not pass through this package, but can share its
-//     limits.
+//   - A parked event has failed earlier, and is retried from the inbox table. It does not pass through this package, but can count
+//     towards this package's limits: see Config.Shared and Config.TopicPermit.
 package keyqueue
 
 import (
@@ -79,19 +79,21 @@ type Workers struct {
 	config  Config
 	running sync.WaitGroup
 	served  sync.Map // with AllPartitions, the numbers of the partitions for which a worker was started
-	// ready has the queues whose first record is delivered as a single message. sliceable has those whose records can go into a slice,
-	// and is used only with a Taker.
+	// Both lists hold key queues that wait for delivery. A queue is in ready if its first record is to be delivered as a single message.
+	// It is in sliceable if its records can go into a slice, which needs a Taker.
 	ready, sliceable *readyList
-	// aside counts the goroutines that wait for the ack of a message that has stepped aside. Such a message has no worker. If it needs
-	// more work, the consumer first takes a place in the semaphore spare, which has Parallelism places.
+	// aside counts the goroutines that wait for the ack of a message that has stepped aside. Such a message has no worker.
 	aside sync.WaitGroup
+	// spare is a semaphore with Parallelism places. It limits the work that the number of workers does not limit. The consumer gets it as
+	// KeyPosition.Spare, and takes a place before it continues with a message that has stepped aside. A consumer with NoTransaction also
+	// takes a place to run its own statements, because each of its partitions may have a worker.
 	spare chan struct{}
 
-	share   atomic.Int64 // bytes that a partition may have in flight
-	drained chan struct{}
+	share   atomic.Int64  // bytes that a partition may have in flight
+	drained chan struct{} // see Drained
 	late    chan struct{} // closed by GiveUp
 
-	undecoded outage.Log
+	undecoded outage.Log // limits how often it is logged that a record waits to be decoded
 }
 
 // NewWorkers returns workers that deliver nothing before Start.
@@ -181,5 +183,5 @@ func (w *Workers) Release(timeout time.Duration, partitions ...*Partition) {
 	}
 }
 
-// GiveUp ends the wait of every Release, also of later ones. Call it at most once.
+// GiveUp makes every call of Release stop waiting for handlers, including the calls that begin later. Call GiveUp at most once.
 func (w *Workers) GiveUp() { close(w.late) }

@@ -13,7 +13,7 @@ type series struct {
 // barrier remembers which series are blocked by a refused message. It is not safe for concurrent use.
 type barrier struct {
 	call       uint64 // the latest Publish call in which a message has failed
-	blocked    bool   // a message of Produce has failed, so generation is valid
+	blocked    bool   // a message of Produce has failed, so the field generation is set
 	generation uint64 // the highest generation in which a message has failed
 }
 
@@ -26,9 +26,9 @@ func (b *barrier) fail(s series) {
 	b.blocked, b.generation = true, max(b.generation, s.generation)
 }
 
-// refuses reports whether a message of the series must stay unsent. A failure in generation 3 blocks the generations up to 3, and
-// allows 4. They stay blocked after 4 has been seen, because another caller that shares the send queue may still use a lower
-// generation.
+// refuses reports whether a message of the series must stay unsent. A failure in generation 3 blocks the generations up to 3, and allows
+// 4. Generations up to 3 stay blocked even after messages of generation 4 have arrived, because another caller that shares the send queue
+// may still use a lower generation.
 func (b *barrier) refuses(s series) bool {
 	if s.call != 0 {
 		return s.call == b.call

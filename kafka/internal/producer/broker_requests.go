@@ -20,12 +20,13 @@ import (
 // Each value is how long the broker may wait for its replicas on one of these connections.
 //
 // A request that waits for one partition's replicas blocks its whole connection. When the time is up, the broker acknowledges the other
-// partitions and answers REQUEST_TIMED_OUT for the slow partition. The slow partition's batch is then repeated in the next tier, where
-// the broker recognises it and continues to wait. The middle tier keeps partitions that are only slow apart from those that have
-// stopped.
+// partitions and answers REQUEST_TIMED_OUT for the slow partition. The producer then repeats the slow partition's batch in the next tier.
+// The broker recognises the repeat, and continues to wait for the replicas. There are three tiers so that a partition that is only slow
+// need not share a connection with a partition that has stopped.
 var tierTimeouts = [...]time.Duration{250 * time.Millisecond, 2 * time.Second, 10 * time.Second}
 
-// slowMemory is how long after a timeout a topic's batches for this broker start in the second tier.
+// slowMemory is how long the producer remembers that a broker has timed out on a topic. During this time, the topic's batches for that
+// broker start in the second tier.
 const slowMemory = 30 * time.Second
 
 // route identifies a broker sender.

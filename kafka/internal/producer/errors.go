@@ -44,8 +44,10 @@ func isTooLarge(err error) bool {
 }
 
 // classify turns the broker's error for a batch into the error that the caller gets. If a message is at fault, the error is marked as
-// permanent. If the whole topic takes no messages, it matches event.ErrTopicUnavailable. Other errors stay as they are. A refused
-// timestamp is no message's fault if all timestamps of the batch came from this machine's clock.
+// permanent. If the whole topic takes no messages, it matches event.ErrTopicUnavailable. Other errors stay as they are.
+//
+// If the broker refuses a timestamp, and all timestamps of the batch came from this machine's clock, the clock is at fault and not a
+// message. The error is then ErrClock.
 func classify(err error, chunk []item) error {
 	switch {
 	case errors.Is(err, kerr.InvalidTimestamp) && !slices.ContainsFunc(chunk, func(it item) bool { return !it.byClock }):

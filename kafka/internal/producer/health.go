@@ -58,7 +58,8 @@ type openSend struct {
 
 func (s openSend) forgotten() bool { return !s.ended.IsZero() && time.Since(s.ended) > sendMemory }
 
-// begin records the start of a wait. After a recent failure, it keeps the time at which the trouble began.
+// begin records the start of a wait. If the same waiter has failed recently, begin keeps the earlier start time, so that Health reports
+// the whole length of the failure.
 func (s *sends) begin(key any, topic string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +82,7 @@ func (s *sends) explain(key any, err error) {
 }
 
 // end records the result of a wait. If the broker has refused a message or a topic, the wait counts as healthy, because the broker has
-// answered. ErrClock is the exception.
+// answered. A refusal with ErrClock is the exception, and counts as a failure.
 func (s *sends) end(key any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,8 +31,8 @@ func (i *identity) advance(n int) {
 	i.sequence += int32(n) //nolint:gosec // checked above
 }
 
-// abandon gives up a batch that may still reach the broker. Once the broker has seen the higher epoch, it refuses that batch, so
-// the batch cannot be written after its successors.
+// abandon gives up a batch that may still reach the broker. It raises the epoch for the following batches. Once the broker has seen the
+// higher epoch, it refuses the abandoned batch, so that batch cannot be written after its successors.
 func (i *identity) abandon() {
 	if i.epoch == math.MaxInt16 {
 		*i = identity{}
@@ -52,9 +52,9 @@ func (i *identity) abandon() {
 // Millrace's built-in broker for tests and development keeps one epoch for all partitions. After one queue has raised that epoch, the
 // others are refused once and take another id.
 type producerIDs struct {
-	lock     chan struct{} // a mutex for the other fields, whose wait a context can cancel
+	lock     chan struct{} // guards the other fields; a channel, so that a context can cancel the wait for it
 	current  identity
-	given    map[topicPartition]bool
+	given    map[topicPartition]bool // the partitions that have got the id in current
 	failure  error
 	failedAt time.Time
 }
@@ -64,9 +64,9 @@ type topicPartition struct {
 	partition int32
 }
 
-// take returns a producer id for a partition. It is the shared id, unless this partition has used it before. The sequence restarts at
-// 0, so with a used id the broker would drop new batches as duplicates. take asks the partition's leader for a new id, so that a
-// failure of another broker causes no delay.
+// take returns a producer id for a partition. Usually this is the shared id. If the partition has used the shared id before, take gets a
+// new one: the partition's sequence restarts at 0, so under the old id the broker would drop new batches as duplicates. take asks the
+// partition's leader for the new id, so that a failure of another broker causes no delay.
 func (ids *producerIDs) take(ctx context.Context, leader *kgo.Broker, user topicPartition) (identity, error) {
 	since := time.Now()
 	select {

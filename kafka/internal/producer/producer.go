@@ -24,8 +24,8 @@ type Config struct {
 	// Connect returns a client for the broker at address, or for the whole cluster if address is empty.
 	Connect func(address string) (*kgo.Client, error)
 	// Record marshals a message. Even after an error it returns a record with a key, so that the failure blocks the right partition.
-	// OtherKeys says that a user's Marshaler chooses the keys, so the key of a failed record may be wrong.
-	Record    func(topic string, msg *message.Message) (*kgo.Record, error)
+	Record func(topic string, msg *message.Message) (*kgo.Record, error)
+	// OtherKeys says that a user's Marshaler chooses the keys. The key that Record returns with an error may then be wrong.
 	OtherKeys bool
 	// Partition chooses one of n partitions.
 	Partition  func(r *kgo.Record, eventID string, n int) int32
@@ -44,11 +44,13 @@ type Producer struct {
 	logger  watermill.LoggerAdapter
 	client  *kgo.Client
 	calls   atomic.Uint64 // numbers the calls of Publish: see series
-	lookups lookups
-	sends   sends
+	lookups lookups       // asks Kafka for the partitions and leaders of topics
+	sends   sends         // tracks the waits for brokers, for Health
 
-	// start runs a goroutine whose context cancel ends. Its caller must first add to a WaitGroup, so that Close waits for the goroutine.
-	start  func(run func(context.Context))
+	// start calls run in a new goroutine, and passes it the context that all goroutines of the producer share. Before you call start, add
+	// to a WaitGroup, so that Close waits for the goroutine.
+	start func(run func(context.Context))
+	// cancel ends the shared context.
 	cancel context.CancelFunc
 	// resolving counts the goroutines that may still add messages to send queues. sending counts send queues and senders.
 	resolving, sending sync.WaitGroup

@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// item is one message on its way to a partition. The Context of its record can cancel it until it is sent.
+// item is one message on its way to a partition. If record.Context ends before the item is sent, the item fails.
 type item struct {
 	index    int // its place among the messages of its Publish or Produce call
 	series   series
@@ -23,7 +23,7 @@ type item struct {
 	body     int   // see bodySize
 	size     int   // see recordSize
 	unkeyed  bool  // marshaling failed, so its key and its partition are unknown
-	byClock  bool  // its timestamp is the time of this machine
+	byClock  bool  // its timestamp is within a minute of this machine's clock, and so counts as taken from it
 	err      error // refused before sending; the item is still queued, so that no successor overtakes it
 	onResult func(index int, receipt event.Receipt, err error)
 }

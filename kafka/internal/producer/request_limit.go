@@ -24,7 +24,8 @@ const (
 	parcelOverhead  = 32
 	// minSuspectBytes is the size below which a closed connection is never blamed on the request.
 	minSuspectBytes = 8 << 10
-	// limitMemory is the time after which a learnt limit doubles. Connections may have been closed for another reason.
+	// limitMemory is the time after which a learnt limit doubles. The limit must grow again, because the broker may have closed the
+	// connections for another reason than size.
 	limitMemory = 30 * time.Second
 	// paddingTag lets probe make a request of any size. It is a tagged field that Kafka's protocol does not define, so brokers skip it.
 	paddingTag = 9999
@@ -51,8 +52,8 @@ func (l *requestLimit) bytes(configured int) int {
 	return int(min(int64(configured), int64(l.learnt)<<min(time.Since(l.closedAt)/limitMemory, 20)))
 }
 
-// answered records that the broker has answered a request. If it was as large as the one that failed, size was not the cause, and the
-// limit is dropped.
+// answered records that the broker has answered a request. If this request was at least as large as the request that failed, size cannot
+// have caused the failure, and the learnt limit is dropped.
 func (l *requestLimit) answered(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +93,7 @@ func (c *brokerSender) explain(ctx context.Context, parcels []*parcel, size int,
 		"socket.request.max.bytes, set MaxRequestBytes (kafka.max_request_bytes): %w", c.route.broker, size, err)
 }
 
-// probe sends a request that changes nothing, with so many bytes of padding.
+// probe sends a request that changes nothing, enlarged by padding bytes.
 func (c *brokerSender) probe(ctx context.Context, padding int) error {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all topics

@@ -26,11 +26,10 @@ var errBehind = fmt.Errorf("%w: a message before it on its partition failed", ev
 type sendQueue struct {
 	destination *destination
 	partition   int32
-	// Only run's goroutine uses these fields. barrier blocks the messages behind a failed one. identity has the producer id and
-	// sequence number, by which the broker recognises a retry. chunkBytes is the current size limit of a chunk.
-	barrier    barrier
-	identity   identity
-	chunkBytes int
+	// Only the goroutine of the method run uses these three fields.
+	barrier    barrier  // blocks the messages behind a failed one
+	identity   identity // the producer id and sequence number, by which the broker recognises a retry
+	chunkBytes int      // the current size limit of a chunk
 
 	mu     sync.Mutex
 	filled *sync.Cond
@@ -124,7 +123,7 @@ func (q *sendQueue) chunk(ctx context.Context, items []item) int {
 	return len(items)
 }
 
-// sendChunk sends a chunk and reports the results. If the broker accepts only small requests, it may send just the first items. It
+// sendChunk sends a chunk and reports the results. If the broker accepts only small requests, sendChunk may send just the first items. It
 // returns the number of items that now have a result.
 func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 	sends := &q.destination.producer.sends

@@ -35,14 +35,14 @@ type destination struct {
 	loaded     time.Time
 	count      int32 // partitions that messages are spread over; 0 until known and confirmed by CheckPartitions
 	refreshing bool
-	slowAt     map[int32]time.Time // by broker id: when it last gave up waiting for the replicas of a partition
+	slowAt     map[int32]time.Time // by broker id: when a batch of this topic last timed out there; see firstTier
 
-	// Messages wait here until the partition count is known. resolving is true while a goroutine asks for the count.
-	resolving bool
-	waiting   []item
-	barrier   barrier
+	resolving bool    // a goroutine is asking for the partition count
+	waiting   []item  // the messages that wait until the partition count is known
+	barrier   barrier // blocks the rest of a series in all partitions; each sendQueue has another for its own partition
 	queues    map[int32]*sendQueue
 
+	// The method place uses these two fields to notice that the partition count has changed between two calls of Produce.
 	placedOver int32  // the partition count that was used for the latest messages of Produce
 	placedIn   series // the series of those messages
 }

@@ -14,8 +14,9 @@ import (
 // An event that was read is counted (admit), queued for its topic (place), sent in a batch (NextBatch), and removed once its result is
 // stored (forget). An event that cannot be sent now is parked instead: stored in the database as waiting.
 //
-// A shard is a part of the outbox, and its stored frontier is where the next owner starts to read. Each read leaves a mark, which
-// counts its unfinished events. The stored frontier passes a mark only when this count is zero. doc.go defines the other terms.
+// A shard is a part of the outbox, and its stored frontier is where the next owner starts to read. Each read leaves a mark, which counts
+// the unfinished events of that read. The stored frontier passes a mark only when the mark's count is zero. doc.go defines the other
+// terms.
 type Engine struct {
 	config Config
 
@@ -24,22 +25,22 @@ type Engine struct {
 	order  []*topicQueue // the topics with events in memory, which take turns in this order
 	last   *topicQueue   // caches the last lookup
 
-	Rows     int // events in memory
-	Bytes    int64
-	reading  Room // memory reserved for the running read, load and sweep
-	loading  Room
-	sweeping Room
+	Rows     int              // events in memory
+	Bytes    int64            // the size of these events
+	reading  Room             // memory reserved for the running read
+	loading  Room             // memory reserved for the running load of parked events
+	sweeping Room             // memory reserved for the running sweep, the search for events that reads have missed
 	seq      uint64           // numbers the events in the order in which they came into memory
 	inFlight int              // batches that are being sent
 	acks     uint64           // counts the broker's acknowledgements in all topics
 	Acked    []*Item          // acknowledged events that wait for their receipts to be written
-	settling []*Item          // their receipts are being written
-	swept    map[Place]*Shard // found by the sweep, the search for events that reads have missed, and not settled yet
-	drain    *drain           // set while more events have committed behind the frontier than one read may return
+	settling []*Item          // acknowledged events whose receipts are being written
+	swept    map[Place]*Shard // events that a sweep has found, and that have no receipt and are not parked yet
+	drain    *drain           // set while late events are read page by page, because one read cannot return them all
 	limit    int              // events still to be read; -1 = no limit
 	Window   int64            // how many positions a read may cover when it skips events
 	storeNow bool             // store the frontiers at once: a shard is no longer suspected of crashing relays
-	suspects int              // least number of events to send one by one after crashes: see Adopt
+	suspects int              // the least number of events that a shard's guard sends one by one: see Adopt
 
 	partitions map[string]int32 // the confirmed number of partitions of each topic
 
@@ -56,7 +57,7 @@ type Config struct {
 	MaxAttempts            int
 	MinHold, MaxHold       time.Duration
 	SweepInterval          time.Duration
-	Skip                   map[string]bool // topics in which later events of a key pass a refused event
+	Skip                   map[string]bool // the topics in which later events of a key may overtake a refused event
 }
 
 // Room is an amount of memory, in events and in bytes.
@@ -202,8 +203,8 @@ func (e *Engine) uncount(i *Item) {
 	}
 }
 
-// forget removes an event from memory and lets the frontier pass it. The database must already know that the event is sent or parked,
-// or have a separate frontier for its topic (a lane). Otherwise the event would be skipped.
+// forget removes an event from memory and lets the frontier pass it. Call it only if the database has stored that the event is sent or
+// parked, or has stored a separate frontier (a lane) for the event's topic. Otherwise the shard's next owner would skip the event.
 func (e *Engine) forget(i *Item) {
 	e.uncount(i)
 	delete(e.swept, i.Place())
@@ -226,8 +227,8 @@ func (e *Engine) byteRoom() int64 {
 	return e.config.MaxUnsettledBytes - e.Bytes - e.loading.Bytes - e.sweeping.Bytes
 }
 
-// loadRoom returns the memory that a sweep or a load of parked events may use. It is at most an eighth, so that reading
-// continues.
+// loadRoom returns the memory that a sweep or a load of parked events may use. They get at most an eighth of the engine's memory, so that
+// the reading of new events continues.
 func (e *Engine) loadRoom() Room {
 	r := Room{min(ParkLimit, max(1, e.config.MaxUnsettled/8), e.room()-e.reading.Rows), min(max(1, e.config.MaxUnsettledBytes/8), e.byteRoom()-e.reading.Bytes)}
 	if r.Rows <= 0 || r.Bytes <= 0 {
@@ -282,13 +283,13 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 			e.sendCanaryFirst(q) // an event of another key shows whether the broker fails, or only one event does
 		}
 		if guarded && !q.waits(now) && q.ready[0].crashesRelays() {
-			// place makes the same check, but does not see an event that has waited behind a parked one. Treat the event as refused by
-			// the broker, which also parks the later events of its key.
+			// The method place also checks crashesRelays, but misses an event that has waited behind a parked one. Treat the event as if
+			// the broker had refused it. parkRefused then parks the later events of its key too.
 			q.ready[0].refused = errCrashes
 			e.parkRefused(q)
 			continue
 		}
-		// Events that a stuck publisher holds cannot be freed, so a topic sends at most half of the memory.
+		// A stuck publisher keeps its events in memory, so one topic's events in flight may fill at most half of the memory.
 		rows := min(size, min(q.allowance, max(e.config.MaxUnsettled/2, 1))-q.sending.Rows)
 		items := q.next(now, e.unpaused(q, rows), e.config.MaxUnsettledBytes/2)
 		if len(items) == 0 {

@@ -7,8 +7,8 @@ package tables
 // position, and the late events: those at or below it that had not committed in the snapshot. For example, if 7 commits after 8 was
 // read, 7 is late.
 //
-// A lane is a part of the outbox with its own frontier: a shard, or one topic of a shard that has fallen behind. The anchor identifies
-// the running database, and changes with a restart or a failover.
+// A lane is a part of the outbox with its own frontier. Each shard is a lane, and a topic that has fallen behind in a shard gets a lane
+// of its own. The anchor identifies the running database, and changes with a restart or a failover.
 
 import (
 	"context"
@@ -37,7 +37,7 @@ var (
 )
 
 // rangeLimit bounds the search for late events in an ordinary read. The search goes through ranges of transaction ids. Each transaction
-// that was open in the frontier's snapshot is one range, and all younger transactions form one more.
+// that was open in the frontier's snapshot is one range, and all younger transactions together form one more range.
 //
 // The read examines at most rangeLimit rows of each range. If a range reaches the limit, read_late.sql reads the late events page by
 // page. A fixed limit keeps PostgreSQL's query plan the same, however large the table is.
@@ -121,8 +121,8 @@ func (r Reader) complete(ctx context.Context, a answer, maxBytes int64) (engine.
 	return res, err
 }
 
-// readLarge fetches the large events, for which the read returned only shard, position and size.
-// That costs a second round trip, and meanwhile the relay can use twice the memory of one read.
+// readLarge fetches the large events, for which the read returned only shard, position and size. Fetching them costs a second round trip.
+// During this round trip, the relay may need twice the memory of one read.
 func (r Reader) readLarge(ctx context.Context, items []*engine.Item) error {
 	var at []int
 	var shards, positions []int64
@@ -153,9 +153,9 @@ func (r Reader) readLarge(ctx context.Context, items []*engine.Item) error {
 type answer struct {
 	engine.ReadResult
 	shards []int16 // the shard of each entry in Claims; nil if Claims has one entry for each lane
-	passed int     // rows without an event
+	passed int     // counts the rows that stand for an event that is not to be sent; they use up the row limit too
 
-	hasStandby bool
+	hasStandby bool // the database has a synchronous standby, which the read must wait for
 }
 
 // ask runs a read on the relay's own connection, or on the pool if the own connection is missing or fails. expected is the likely
@@ -279,7 +279,7 @@ func readHead(r *answer, head, anchor string) error {
 	return nil
 }
 
-// itemOf reads the columns of an event. The size includes 200 bytes for all but payload and metadata.
+// itemOf reads the columns of an event. The event's size is that of its payload and metadata, plus 200 bytes for everything else.
 func itemOf(row *stored.Wire) *engine.Item {
 	i := &engine.Item{}
 	i.Position = row.Read(&i.Event)

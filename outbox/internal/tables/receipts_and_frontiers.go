@@ -3,8 +3,8 @@ package tables
 // This file stores a relay's progress. A receipt records that the broker has acknowledged an event. A frontier records how far a shard,
 // a part of the outbox, is finished, so that its next owner can continue there.
 //
-// A relay may have lost a shard without knowing it. So each write carries the relay's token, which proves that it owns the shard, and
-// the anchor, which identifies the running database. After a takeover, a restart or a failover, the write changes nothing.
+// A relay may have lost a shard without knowing it. So each write carries two values. The token proves that the relay owns the shard, and
+// the anchor identifies the running database. After a takeover, a restart or a failover, the write changes nothing.
 
 import (
 	"context"
@@ -72,7 +72,7 @@ func (s ProgressStore) Receipts(ctx context.Context, items []*engine.Item) (mine
 	if slices.ContainsFunc(items, func(i *engine.Item) bool { return i.Parked != nil || i.Doubtful }) {
 		return s.again(ctx, items, func(i *engine.Item) bool { return i.Doubtful })
 	}
-	// mine has the shards that the relay still owns. doubtful has those of them in which settle.sql has left receipts out.
+	// mine has the shards that the relay still owns. doubtful has the owned shards in which settle.sql has not written every receipt.
 	mine, doubtful := map[int16]bool{}, map[int16]bool{}
 	args, row := s.settleArgs(items), func(scan postgres.Scan) error {
 		var shard int16
@@ -169,8 +169,9 @@ func (s ProgressStore) settleArgs(items []*engine.Item) []any {
 		pq.Array(attempts), pq.Array(highest), pq.Array(ids))
 }
 
-// again writes the receipts that do not exist yet. An event is doubtful if an earlier write of its receipt got no answer. That write
-// may still be running, so again waits for it first. Otherwise it would not see those receipts, and would write them twice.
+// again writes a receipt for each item that has none yet. An event is doubtful if an earlier write of its receipt got no answer. The
+// earlier write may still be running, so this method first waits for it to end. Otherwise the method would not see the receipts of the
+// earlier write, and would write them a second time.
 //
 // A pooler can still deliver the earlier write after this one. So a query that counts receipts must count distinct positions.
 func (s ProgressStore) again(ctx context.Context, items []*engine.Item, doubtful func(*engine.Item) bool) (mine map[int16]bool, err error) {
@@ -256,8 +257,8 @@ func (s ProgressStore) Release(ctx context.Context, shards []engine.TokenFrontie
 	return s.exec(ctx, nil, "release shards", s.releaseShards, shards)
 }
 
-// exec runs query with the tokens and frontiers of the shards. It tries direct first, which may be nil, and then the pool. A shard is
-// "well" if its owner has made progress or has nothing to send.
+// exec runs query with the tokens and frontiers of the shards. It tries direct first, which may be nil, and then the pool. The query also
+// gets a flag "well" for each shard, which is true if the owner has made progress or has nothing to send.
 func (s ProgressStore) exec(ctx context.Context, direct *Direct, what, query string, of []engine.TokenFrontier) error {
 	if len(of) == 0 {
 		return nil

@@ -51,7 +51,7 @@ func (c cell) play(ctx context.Context, s *stage, r *rand.Rand, result *Result) 
 	return s.judge(ctx, result)
 }
 
-// turn is one run of a cell. Its stage has the trial's own schema, topics and processes.
+// turn is one run of a cell. The embedded stage holds the trial's own schema, topics and processes.
 type turn struct {
 	cell
 	*stage
@@ -132,8 +132,8 @@ func (t *turn) crashWriter(ctx context.Context) error {
 	return t.crash(ctx, workerSpec{Role: writerRole, Operations: t.open(), PerTransaction: t.perTransaction()})
 }
 
-// crashRelay crashes one relay. A single relay starts after the events are written. With several, writing starts only when the
-// faulty relay owns a shard, or the others would send everything.
+// crashRelay crashes one relay. A single relay starts after the events are written. With several relays, writing starts only when the
+// faulty relay owns a shard. Otherwise the other relays would send everything.
 func (t *turn) crashRelay(ctx context.Context) error {
 	if err := t.startAndAwait(ctx, workerSpec{Role: consumerRole}); err != nil {
 		return err
@@ -176,7 +176,8 @@ func (t *turn) crashConsumer(ctx context.Context) error {
 // faulty is the name of the relay that crashes.
 const faulty = "faulty"
 
-// relayWith starts n relays. It waits until each owns a shard or, with fewer shards than relays, each shard has a different owner.
+// relayWith starts n relays. It waits until each relay owns a shard. If there are fewer shards than relays, it waits until each shard has
+// a different owner.
 func (t *turn) relayWith(ctx context.Context, n int) error {
 	for i := range n {
 		if _, err := t.start(workerSpec{Role: relayRole, Name: fmt.Sprint("relay-", i)}); err != nil {
@@ -205,8 +206,8 @@ func (t *turn) crash(ctx context.Context, spec workerSpec) error {
 	return t.crashWhile(ctx, spec, func(*process) error { return nil })
 }
 
-// crashWhile starts a worker with the fault, and calls meanwhile to give it work. It waits until the worker reaches its crash point,
-// and then starts a successor, unless the worker survives this kind of fault.
+// crashWhile starts a worker with the fault, and calls the function meanwhile, which gives the worker something to do. crashWhile waits
+// until the worker reaches its crash point, and then starts a successor, unless the worker survives this kind of fault.
 func (t *turn) crashWhile(ctx context.Context, spec workerSpec, meanwhile func(*process) error) error {
 	successor := spec
 	successor.Name = successorName
