@@ -56,8 +56,8 @@ func JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sq
 // The context passed to fn carries the transaction, which commits if fn returns nil. fn must not commit or roll back. If fn returns an
 // error or panics, IndependentTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends.
 //
-// IndependentTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, or if ctx ended during COMMIT. It returns ErrTxEnded if fn
-// ended the transaction. After any other error, it has committed nothing.
+// IndependentTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, or if ctx ended while COMMIT may have waited for a standby.
+// It returns ErrTxEnded if fn ended the transaction. After any other error, it has committed nothing.
 func IndependentTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	return TxConfig{}.IndependentTx(ctx, db, fn)
 }

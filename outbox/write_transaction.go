@@ -13,8 +13,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or the context ended during
-// COMMIT. To find out, call Lookup with an event of that transaction, and with a context that has not ended.
+// ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or the context ended while
+// COMMIT may have waited for a standby. To find out, call Lookup with an event of that transaction, and with a context that has not ended.
 //
 // A pipeline's Publisher also returns this error when it has given events random ids, and their write may still commit.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the database has not confirmed the commit, but the transaction may have committed")
@@ -68,7 +68,10 @@ func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, held *postgr
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("outbox: commit: %w", err)
 	}
-	err := postgres.Confirmed(ctx, tx.SQL.Commit())
+	err := postgres.CommitConfirmed(ctx, tx.SQL.Commit, func(ctx context.Context, query string, answer *bool) error {
+		held.Release() // the pool may have no other connection
+		return postgres.QueryRow(ctx, db, query).Scan(answer)
+	})
 	switch {
 	case err == nil:
 		return nil

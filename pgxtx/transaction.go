@@ -79,7 +79,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
-	err = postgres.Confirmed(ctx, tx.Commit(ctx))
+	err = commit(ctx, db, tx)
 	switch {
 	case err == nil:
 		return nil
@@ -91,6 +91,15 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
 	return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrOutcomeUnknown, postgres.MarkLost(err))
+}
+
+// commit fails if a synchronous standby may lack tx.
+func commit(ctx context.Context, db Beginner, tx pgx.Tx) error {
+	return postgres.CommitConfirmed(ctx, func() error { return tx.Commit(ctx) }, func(ctx context.Context, query string, answer *bool) error {
+		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(asking pgx.Tx) error {
+			return asking.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(answer) // each query has another text, so none is cached
+		})
+	})
 }
 
 // ContextWithTx returns a context that carries tx. An outbox.ContextPublisher writes events with this context in tx, and

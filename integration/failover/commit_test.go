@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -72,6 +73,76 @@ func TestACommitThatTheStandbyLacksIsNotConfirmed(t *testing.T) {
 	require.Equal(t, 5, testkit.Scan[int](t, pair.DB, "select count(*) from millrace.outbox"), "the primary has them all")
 	pair.FailOver()
 	require.Equal(testkit.Promise(t), []string{"confirmed"}, testkit.Column[string](t, pair.DB, "select event_id from millrace.outbox"))
+}
+
+// slowCommits makes the COMMIT of each order wait until it is cancelled, and then succeed.
+const slowCommits = `
+	create function await_cancel() returns trigger language plpgsql as $$
+	begin
+	  perform pg_sleep(60);
+	  return null;
+	exception when query_canceled then
+	  return null;
+	end $$;
+	create constraint trigger slow after insert on millrace.outbox initially deferred for each row execute function await_cancel()`
+
+// cancelledCommits ends the context during a COMMIT that succeeds, with each driver that reads the answer. Each pool has one connection.
+func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
+	t.Helper()
+	testkit.Exec(t, db, slowCommits)
+	onPQ, onPGX := testkit.Open(t, "postgres", dsn), cancellingPool(t, postgres.WithDefault(dsn, "pool_max_conns", "1"))
+	onPQ.SetMaxOpenConns(1)
+	adapted := pgxtx.OpenDB(onPGX)
+	defer adapted.Close()
+	results := map[string]error{}
+	for name, call := range map[string]func(context.Context) error{
+		"lib/pq": func(ctx context.Context) error { return outbox.JoinTx(ctx, onPQ, place("lib/pq")) },
+		"OpenDB": func(ctx context.Context) error { return outbox.JoinTx(ctx, adapted, place("OpenDB")) },
+		"pgxtx": func(ctx context.Context) error {
+			return pgxtx.Join(ctx, onPGX, func(ctx context.Context, tx pgx.Tx) error {
+				_, err := tx.Exec(ctx, insertOrder, "pgxtx")
+				return err
+			})
+		},
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() { result <- call(ctx) }()
+		testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'")
+		cancel()
+		results[name] = testkit.Receive(t, result)
+	}
+	require.Equal(t, len(results), testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
+	return results
+}
+
+func TestWithoutAStandbyACancelledCommitThatSucceedsIsConfirmed(t *testing.T) {
+	t.Parallel()
+	dsn := testkit.DSN(t)
+	db := testkit.Open(t, "postgres", dsn)
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 1}))
+	awaitUptime(t, db)
+	for name, err := range cancelledCommits(t, db, dsn) {
+		require.NoError(t, err, name)
+	}
+}
+
+// The COMMIT could have gone to the old primary, and only the question about a standby to the promoted server.
+func TestAPromotedServerConfirmsNoCancelledCommit(t *testing.T) {
+	t.Parallel()
+	pair := newPair(t)
+	pair.FailOver()
+	testkit.AwaitQuery(t, pair.DB, 0, patience, tick, "select length(current_setting('synchronous_standby_names'))")
+	awaitUptime(t, pair.DB)
+	for name, err := range cancelledCommits(t, pair.DB, pair.DSN) {
+		require.ErrorIs(t, err, outbox.ErrOutcomeUnknown, name)
+	}
+}
+
+// awaitUptime waits until the server is too old to have started during a COMMIT of the test.
+func awaitUptime(t *testing.T, db *sql.DB) {
+	t.Helper()
+	testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) where pg_postmaster_start_time() < now() - interval '2 s'")
 }
 
 func TestAStoredEventIsConfirmedOnlyOnceTheStandbyHasIt(t *testing.T) {
