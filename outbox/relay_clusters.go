@@ -54,11 +54,13 @@ func otherCluster(own string, r tables.RelayEntry) bool {
 
 // renewCluster returns the id of this relay's cluster, and stores it unless it equals stored. After a failure, it returns stored.
 func (s *session) renewCluster(ctx context.Context, ask transport.AskCluster, stored string) string {
-	ctx, cancel := context.WithTimeout(ctx, finalBound)
+	asking, cancel := context.WithTimeout(ctx, finalBound)
 	defer cancel()
-	id, err := ask(ctx)
+	id, err := ask(asking)
 	if err == nil && id != stored {
-		err = s.register.StoreCluster(ctx, id)
+		storing, cancel := context.WithTimeout(ctx, finalBound) // during an outage, asking has used all its time
+		defer cancel()
+		err = s.register.StoreCluster(storing, id)
 	}
 	if err != nil { // outages and missing rights have their own lines
 		s.sub.logger.Debug("The relay's cluster was not stored", watermill.LogFields{"error": err.Error()})

@@ -29,7 +29,7 @@ var errGaveWay = errors.New("the relay has given its shard to another")
 // turn tracks for how long a session has been unable to send.
 type turn struct {
 	answered atomic.Bool // since the last step, the broker has acknowledged or refused an event
-	spare    bool        // see hasSpare
+	spare    time.Time   // since when hasSpare has been true; zero while it is false
 
 	since  time.Time // the last answer, or the first of the failures in a row, whichever is later
 	failed time.Time // the last failure
@@ -43,6 +43,21 @@ func hasSpare(c tables.Census, relayID string) bool {
 		return false
 	}
 	return !slices.ContainsFunc(live, func(r tables.RelayEntry) bool { return r.ID == relayID && otherCluster(r.ClusterID, live[c.Shards]) })
+}
+
+// noteSpare takes the latest result of hasSpare.
+func (t *turn) noteSpare(spare bool) {
+	if !spare {
+		t.spare = time.Time{}
+	} else if t.spare.IsZero() {
+		t.spare = time.Now()
+	}
+}
+
+// knowsSpare reports whether an idle relay has been there long enough for both relays to store and compare their clusters. That takes
+// two renewals of the lease, and one question to brokers that may not answer.
+func (s *session) knowsSpare() bool {
+	return !s.turn.spare.IsZero() && time.Since(s.turn.spare) >= s.sub.config.Lease+finalBound
 }
 
 // noteAnswers restarts the turn if the broker has answered. It does not wait for the end of a batch, which can take long.
@@ -69,7 +84,7 @@ func (s *session) cannotSend(began time.Time, err error) {
 	}
 	t.failed = time.Now()
 	lasted := t.failed.Sub(t.since)
-	if !t.spare || s.once || s.sub.toLog || s.phase == stopping || lasted < backoff.Doubled(int(s.sub.failedTurns.Load()), maxSilence, longestTurn) {
+	if !s.knowsSpare() || s.once || s.sub.toLog || s.phase == stopping || lasted < backoff.Doubled(int(s.sub.failedTurns.Load()), maxSilence, longestTurn) {
 		return
 	}
 	s.sub.failedTurns.Add(1)

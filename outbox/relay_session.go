@@ -246,7 +246,8 @@ func (s *session) take(u update) {
 	if s.phase == stopping {
 		return
 	}
-	s.phase, s.turn.spare = working, u.spare
+	s.phase = working
+	s.turn.noteSpare(u.spare)
 	for _, t := range u.lost {
 		if shard := s.engine.Shards[t.Shard]; shard != nil && shard.Token == t {
 			s.engine.Lose(shard)

@@ -6,7 +6,7 @@ import "context"
 // a forwarder can connect the two without an exported name.
 type Cluster struct{ askID AskCluster }
 
-// AskCluster asks the brokers for their cluster's id. The id is empty if they have none.
+// AskCluster asks the brokers for their cluster's id. The id is empty if they have none. During an outage, it is the last known id.
 type AskCluster func(context.Context) (string, error)
 
 // Clustered is a type that embeds Cluster.

@@ -31,6 +31,7 @@ type lookups struct {
 	waiting         []*lookup
 	running, closed bool
 	addresses       map[int32]string // by broker id
+	clusterID       string           // of the last answer
 }
 
 // lookup is one metadata request. topics and err hold its result once done is closed.
@@ -121,23 +122,37 @@ func (l *lookups) send(ctx context.Context, topics map[string]*kmsg.MetadataResp
 			topics[*topic.Topic] = &response.Topics[i]
 		}
 	}
+	l.remember(response)
+	return nil
+}
+
+// remember keeps what an answer says about the whole cluster.
+func (l *lookups) remember(response *kmsg.MetadataResponse) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, broker := range response.Brokers {
 		l.addresses[broker.NodeID] = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 	}
-	return nil
+	if response.ClusterID != nil {
+		l.clusterID = *response.ClusterID
+	}
 }
 
-// ClusterID asks the brokers for their cluster's id.
+// ClusterID asks the brokers for their cluster's id. If they do not answer, it returns the id of their last answer. It fails only
+// if it has never learned an id.
 func (p *Producer) ClusterID(ctx context.Context) (string, error) {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all topics
 	response, err := ask.Metadata(ctx, p.client, request)
-	if err != nil || response.ClusterID == nil {
+	if err == nil {
+		p.lookups.remember(response)
+	}
+	p.lookups.mu.Lock()
+	defer p.lookups.mu.Unlock()
+	if p.lookups.clusterID == "" {
 		return "", err
 	}
-	return *response.ClusterID, nil
+	return p.lookups.clusterID, nil
 }
 
 // address returns the broker's host:port from the last answer that listed it, or "".
