@@ -84,7 +84,7 @@ func (j *job) requireLevelGroups(ctx context.Context, tx postgres.Querier, s sou
 func (j *job) noteReturningGroups(ctx context.Context, s source) error {
 	all, err := j.groupsOf(ctx, j.db, s)
 	if len(all) > 0 {
-		j.report.notef("The groups %q continue where they stopped. Any other group has no row in %s, and would handle the whole table.", all.names(), s.rules.Offsets)
+		j.report.notef("After a rollback, the groups %q continue where they stopped. Any other group has no row in %s, and would handle the whole table.", all.names(), s.rules.Offsets)
 	}
 	return err
 }
