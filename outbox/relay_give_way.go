@@ -29,35 +29,39 @@ var errGaveWay = errors.New("the relay has given its shard to another")
 // turn tracks for how long a session has been unable to send.
 type turn struct {
 	answered atomic.Bool // since the last step, the broker has acknowledged or refused an event
-	spare    time.Time   // since when hasSpare has been true; zero while it is false
+
+	spare      string    // the last result of spareFor
+	spareSince time.Time // when that result last changed
 
 	since  time.Time // the last answer, or the first of the failures in a row, whichever is later
 	failed time.Time // the last failure
 }
 
-// hasSpare reports whether an idle relay would get this relay's shard. It returns false if that relay has another Kafka cluster,
-// because an outage must not send the events elsewhere.
-func hasSpare(c tables.Census, relayID string) bool {
+// spareFor returns the id of the idle relay that would get this relay's shard, or "" if there is none. It also returns "" if the idle
+// relay has another Kafka cluster, because an outage must not send the events elsewhere.
+func spareFor(c tables.Census, relayID string) string {
 	live := c.Live()
 	if len(live) <= c.Shards {
-		return false
+		return ""
 	}
-	return !slices.ContainsFunc(live, func(r tables.RelayEntry) bool { return r.ID == relayID && otherCluster(r.ClusterID, live[c.Shards]) })
+	spare := live[c.Shards]
+	if slices.ContainsFunc(live, func(r tables.RelayEntry) bool { return r.ID == relayID && otherCluster(r.ClusterID, spare) }) {
+		return ""
+	}
+	return spare.ID
 }
 
-// noteSpare takes the latest result of hasSpare.
-func (t *turn) noteSpare(spare bool) {
-	if !spare {
-		t.spare = time.Time{}
-	} else if t.spare.IsZero() {
-		t.spare = time.Now()
+// noteSpare records a result of spareFor.
+func (t *turn) noteSpare(id string) {
+	if id != t.spare {
+		t.spare, t.spareSince = id, time.Now()
 	}
 }
 
 // knowsSpare reports whether an idle relay has been there long enough for both relays to store and compare their clusters. That takes
 // two renewals of the lease, and one question to brokers that may not answer.
 func (s *session) knowsSpare() bool {
-	return !s.turn.spare.IsZero() && time.Since(s.turn.spare) >= s.sub.config.Lease+finalBound
+	return s.turn.spare != "" && time.Since(s.turn.spareSince) >= s.sub.config.Lease+finalBound
 }
 
 // noteAnswers restarts the turn if the broker has answered. It does not wait for the end of a batch, which can take long.

@@ -40,8 +40,8 @@ type keeper struct {
 type update struct {
 	claims []engine.Claimed
 	lost   []engine.Token
-	share  int  // how many shards this relay should have at most
-	spare  bool // see hasSpare
+	share  int    // how many shards this relay should have at most
+	spare  string // see spareFor
 }
 
 // watchedRelay is a relay whose lease ends more than one lease length in the future.
@@ -123,7 +123,7 @@ func (k *keeper) tick(ctx context.Context) error {
 		k.checked = &c.Shards
 	}
 
-	u := update{share: k.share(c), spare: hasSpare(c, k.register.RelayID)}
+	u := update{share: k.share(c), spare: spareFor(c, k.register.RelayID)}
 	mine := make(map[engine.Token]bool, len(c.Mine))
 	for _, t := range c.Mine {
 		mine[t] = true

@@ -6,7 +6,8 @@ import "context"
 // a forwarder can connect the two without an exported name.
 type Cluster struct{ askID AskCluster }
 
-// AskCluster asks the brokers for their cluster's id. The id is empty if they have none. During an outage, it is the last known id.
+// AskCluster asks the brokers for their cluster's id. During an outage, it returns the last known id. The id is empty
+// if the brokers have never reported one.
 type AskCluster func(context.Context) (string, error)
 
 // Clustered is a type that embeds Cluster.

@@ -31,7 +31,7 @@ type lookups struct {
 	waiting         []*lookup
 	running, closed bool
 	addresses       map[int32]string // by broker id
-	clusterID       string           // of the last answer
+	clusterID       string           // of the last answer that had one
 }
 
 // lookup is one metadata request. topics and err hold its result once done is closed.
