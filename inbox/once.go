@@ -66,7 +66,8 @@ const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (
 // If the pool has a limit (SetMaxOpenConns), all Stores on it share its connections by these rules:
 //   - Effects leave two connections free for other work. If the limit is 2 or 3, they leave only one.
 //   - One more connection is kept for consumers that currently have none.
-//   - Parked events use at most three quarters of the rest. They may use two in a tiny pool, and each consumer may always use one.
+//   - Parked events use at most three quarters of the rest. In a tiny pool, they may still use two connections. Each consumer may
+//     always use one for its parked events.
 //
 // An effect that uses the pool besides its transaction needs a second connection. If the effect times out while it waits for that
 // connection, the Stores run fewer effects at once for a while. The timeout counts as a failed attempt only if effects were already

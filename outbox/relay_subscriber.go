@@ -134,7 +134,8 @@ func (s *Subscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 	go func() {
 		defer over()
 		defer close(out)
-		if !s.awaitStart(ctx, stop, refusal) { // a router cannot close while Subscribe blocks
+		// This goroutine waits instead of Subscribe, because a router cannot close while Subscribe blocks.
+		if !s.awaitStart(ctx, stop, refusal) {
 			return
 		}
 		defer s.fireTimers(ctx)()

@@ -70,7 +70,8 @@ func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 	})
 }
 
-// Serve handles one message of the Subscription. next is the user's handler, and chain is next with Subscription.Chain around it.
+// Serve handles one message of the Subscription. The parameter next is the user's handler. The parameter chain is the same
+// handler, wrapped in Subscription.Chain.
 //
 // If chain fails, the event must be delivered again. Serve then nacks the message and does not return the error, because an outer Retry
 // or PoisonQueue would act on a returned error. Serve passes the error to report, unless a shutdown or a rebalance has caused the error.

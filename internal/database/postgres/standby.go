@@ -36,8 +36,9 @@ func Confirmed(ctx context.Context, err error) error {
 	return err
 }
 
-// CommitConfirmed calls commit, and works like Confirmed. It is for a user's transaction, which no inbox protects from a repeat, so
-// a needless doubt does harm. If ctx has ended, it therefore asks the server whether there was a standby to wait for.
+// CommitConfirmed calls commit, and works like Confirmed. It is for a user's transaction. No inbox protects that transaction from a
+// repeat, so its success must not become an error without need. If ctx has ended, CommitConfirmed therefore asks the server whether
+// there was a standby to wait for.
 //
 // ask runs a query on the transaction's pool, and scans its one value. It needs another connection, because lib/pq closes a cancelled one.
 func CommitConfirmed(ctx context.Context, commit func() error, ask func(ctx context.Context, query string, answer *bool) error) error {

@@ -53,8 +53,8 @@ type part struct {
 	before  transport.Aside
 }
 
-// gather collects up to limit records for a slice, in offset order. It takes the records of the parameter first, and then those of other
-// ready queues of the partition. No other worker gets the returned queues until endSlice.
+// gather collects up to limit records for a slice, in offset order. It begins with the given queue, and continues with the partition's
+// other ready queues. No other worker gets the returned queues until endSlice.
 func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

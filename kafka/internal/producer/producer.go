@@ -47,7 +47,7 @@ type Producer struct {
 	lookups lookups       // asks Kafka for the partitions and leaders of topics
 	sends   sends         // tracks the waits for brokers, for Health
 
-	// start calls run in a new goroutine, and passes it the context that all goroutines of the producer share. Before you call start, add
+	// start runs a function in a new goroutine, with the context that all goroutines of the producer share. Before you call start, add
 	// to a WaitGroup, so that Close waits for the goroutine.
 	start func(run func(context.Context))
 	// cancel ends the shared context.

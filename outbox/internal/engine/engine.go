@@ -39,7 +39,7 @@ type Engine struct {
 	drain    *drain           // set while late events are read page by page, because one read cannot return them all
 	limit    int              // events still to be read; -1 = no limit
 	Window   int64            // how many positions a read may cover when it skips events
-	storeNow bool             // store the frontiers at once: a shard is no longer suspected of crashing relays
+	storeNow bool             // the next write of the frontiers must not wait, because it resets a count of takeovers: see StoreNow
 	suspects int              // the least number of events that a shard's guard sends one by one: see Adopt
 
 	partitions map[string]int32 // the confirmed number of partitions of each topic
