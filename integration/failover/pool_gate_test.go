@@ -96,6 +96,29 @@ func TestWritesFollowANameThatMovesLate(t *testing.T) {
 	}
 }
 
+func TestASessionOutlivesItsRefusedWriteButServesNoOtherCaller(t *testing.T) {
+	t.Parallel()
+	pair := newPair(t)
+	require.NoError(t, open(t, pair.DSN).Close()) // stores the broker
+	pair.Promote()
+	pair.Rejoin()
+	db := open(t, pair.DSN+"&pool_max_conns=1").DB()
+	tx := testkit.Begin(t, db)
+	pair.MoveName()
+	waits, written := db.Stats().WaitCount, make(chan error, 1)
+	go func() {
+		_, err := db.ExecContext(t.Context(), insertOrder, "waiting")
+		written <- err
+	}()
+	testkit.Eventually(t, func() bool { return db.Stats().WaitCount > waits }, patience, tick)
+
+	testkit.Exec(t, tx, "savepoint optional")
+	require.True(t, outbox.IsReadOnly(place("refused")(t.Context(), tx)))
+	testkit.Exec(t, tx, "rollback to optional")
+	require.NoError(t, tx.Commit())
+	require.NoError(t, testkit.Receive(t, written), "the waiting caller must reach the primary")
+}
+
 func TestAWriteInAReadOnlyTransactionClosesNoConnection(t *testing.T) {
 	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)

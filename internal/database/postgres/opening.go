@@ -42,7 +42,8 @@ func (o *Opening) Value(key any) any {
 // pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings if the pool keeps prepared statements.
 func pipelined(pool *pgxpool.Pool) driver.Connector {
 	// Such a sql.DB reuses a connection only for a caller that is waiting when it becomes free, so a ping would be wasted.
-	connector := stdlib.GetPoolConnector(pool, stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false }))
+	noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
+	connector := stdlib.GetPoolConnector(pool, noPing, stdlib.OptionResetSession(dropIfRefused))
 	if pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
 		return connector
 	}

@@ -6,8 +6,10 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"sync/atomic"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -45,7 +47,20 @@ func resetPool(db *sql.DB) {
 	}
 }
 
+// refusedKey marks a connection on which a read-only server has refused a write.
+const refusedKey = "millrace.refused_write"
+
+// dropIfRefused keeps a sql.DB from passing a marked connection to a waiting caller. The connection returns to its pool instead,
+// which closes it.
+func dropIfRefused(_ context.Context, conn *pgx.Conn) error {
+	if conn.PgConn().CustomData()[refusedKey] != nil {
+		return driver.ErrBadConn
+	}
+	return nil
+}
+
 // NewServicePool opens a pool that leaves a read-only server after any refused write, also one in a transaction that Millrace never sees.
+// A connection closes only when its user has returned it, because that user may roll back to a savepoint and continue.
 func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
 	var opened atomic.Pointer[pgxpool.Pool] // the pool can connect before its constructor returns
 	config = config.Copy()
@@ -53,7 +68,7 @@ func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool,
 	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
 		if pool := opened.Load(); pool != nil && ReadOnly(err) && OnReadOnlyServer(conn) {
 			pool.Reset()
-			return false // a sql.DB would pass the connection to a waiting caller, without returning it to the pool
+			conn.CustomData()[refusedKey] = true
 		}
 		return staysOpen(conn, err)
 	}
