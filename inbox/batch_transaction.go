@@ -46,7 +46,7 @@ var (
 	errEnded   = errors.New("an effect has ended the transaction")
 	errNoTime  = errors.New("the shared transaction was open for too long")
 	errGaveWay = errors.New("another effect of the batch lost a race for a lock")
-	errSpoilt  = errors.New("an effect failed in a transaction without savepoints")
+	errSpoilt  = errors.New("an effect failed, and no savepoint could undo it")
 )
 
 // sharedTx is one transaction of a Batch.
@@ -263,7 +263,7 @@ func (t *sharedTx) effect(m *member) error {
 	if t.idle || (t.held == nil || t.ctx.Err() != nil) && postgres.Done(t.tx) {
 		t.culprit = m
 	}
-	if t.savepoints {
+	if t.savepoints && !run.deserted {
 		return t.protected(m, run, queued, err)
 	}
 	t.queues, m.later = append(t.queues, &run.later), &run.later

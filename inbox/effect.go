@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -89,6 +90,8 @@ type effectRun struct {
 	late    bool      // waiting has left the effect less than half its time before the deadline of its caller
 	limit   time.Time // when HandlerTimeout ends; zero if the caller's deadline comes first
 	event   *Event
+
+	deserted bool // the effect has returned while another goroutine was writing in the transaction, so no savepoint can undo it
 }
 
 // newRun prepares the run of an effect that could take due before it had to wait. Call done afterwards.
@@ -111,11 +114,13 @@ func (t *effectTx) newRun(ctx context.Context, e *Event, due time.Duration) *eff
 
 // returned takes the result of an effect. It reports whether the effect has queued rows.
 func (t *effectTx) returned(run *effectRun, result error) (queued bool, err error) {
+	deserted := run.scope.End()
+	run.deserted = deserted != nil
 	t.idle = t.held.Idle()
 	if result == nil && run.overran() {
 		failure.ReportLateSuccess(t.store.db, t.store.logger, run.event.Consumer, run.allowed, run.event.logFields())
 	}
-	return run.later.close(guard.Safe(result))
+	return run.later.close(cmp.Or(guard.Safe(result), deserted))
 }
 
 func (r *effectRun) overran() bool { return !r.limit.IsZero() && !time.Now().Before(r.limit) }

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -177,22 +178,26 @@ func (w *writer) each(tx txcontext.Tx, topic string, messages []*message.Message
 	if len(messages) == 0 {
 		return nil
 	}
-	rest, err := newInsertion(topic, messages, parse, w.config.MaxRecordBytes)
+	all, err := newInsertion(topic, messages, parse, w.config.MaxRecordBytes)
 	if err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
-	w.checkVersions(rest.rows)
+	w.checkVersions(all.rows)
 	ctx := messages[0].Context()
-	for len(rest.rows) > 0 {
-		var part insertion
-		if postgres.IsAutocommit(tx) { // two statements would not be atomic
-			part, rest = rest, insertion{}
-		} else {
-			part, rest = rest.cut(w.config.MaxRows)
+	parts := []insertion{all}
+	if !postgres.IsAutocommit(tx) { // without a transaction, two statements would not be atomic
+		parts = all.split(w.config.MaxRows)
+	}
+	err = nesting.Whole(ctx, tx, len(parts), func() error {
+		for _, part := range parts {
+			if err := insert(ctx, part); err != nil {
+				return err
+			}
 		}
-		if err := insert(ctx, part); err != nil {
-			return fmt.Errorf("outbox: publish: %w", err)
-		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("outbox: publish: %w", err)
 	}
 	return nil
 }

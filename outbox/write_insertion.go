@@ -201,6 +201,16 @@ func delayedUntil(metadata message.Metadata) (time.Time, error) {
 // clip shortens a value for an error message.
 func clip(s string) string { return s[:min(len(s), 2*maxColumnLength)] }
 
+// split returns the events of each statement.
+func (in insertion) split(maxRows int) (parts []insertion) {
+	for len(in.rows) > 0 {
+		var part insertion
+		part, in = in.cut(maxRows)
+		parts = append(parts, part)
+	}
+	return parts
+}
+
 // cut returns the first events that fit into one statement, and the rest.
 func (in insertion) cut(maxRows int) (part, rest insertion) {
 	n, bytes := 0, 0

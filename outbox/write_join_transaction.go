@@ -27,6 +27,9 @@ var ErrCannotJoin = nesting.ErrCannotJoin
 // event.QueueInsert, and the transaction stays usable. If it cannot undo them, the whole transaction fails. If JoinTx returns a
 // serialization failure, return it to your caller: the outermost call or the consumer repeats the transaction.
 //
+// If you call JoinTx on another goroutine, wait for it before your handler or function returns. Otherwise the whole transaction fails,
+// and JoinTx returns an error. JoinTx cannot see your own Commit, so in a transaction that you began yourself, a part of fn could commit.
+//
 // To limit the time of an fn whose failure you want to ignore, do not use a context with a shorter deadline. If a context ends during a
 // statement, lib/pq and pgx give up the connection, and the whole transaction fails. Run "set local statement_timeout = '100ms'" at the
 // start of fn instead. The setting is undone if fn fails, and otherwise lasts until the transaction ends, so set it back before fn
@@ -96,12 +99,10 @@ func (c TxConfig) JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Co
 		return fmt.Errorf("outbox: invalid TxConfig: %w", err)
 	}
 	target, err := findTx(ctx, db)
-	if err == nil {
-		err = target.Require(ctx, strings.ToLower(c.Isolation.String()))
-	}
 	if err != nil {
 		return fmt.Errorf("outbox: join: %w", err)
 	}
+	target.Level = strings.ToLower(c.Isolation.String())
 	return join(ctx, target, fn)
 }
 

@@ -60,19 +60,24 @@ func readCommitted(ctx context.Context, db *sql.DB, fn func(ctx context.Context,
 func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, held *postgres.Held, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	defer held.Release()
 	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, tx)
-	defer scope.End()
-	if err := fn(scope, tx.SQL); err != nil {
+	defer scope.End() //nolint:errcheck // this is for a panic, which rolls back in any case
+	err := fn(scope, tx.SQL)
+	deserted := scope.End()
+	if err != nil {
 		held.LeaveIfReadOnly(err)
 		return nesting.Explain(scope, err)
 	}
-	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
+	if err := cmp.Or(ctx.Err(), deserted, scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("outbox: commit: %w", err)
 	}
-	err := postgres.CommitConfirmed(ctx, tx.SQL.Commit, func(ctx context.Context, query string, answer *bool) error {
+	endedByFn := held.Idle() // after fn's own ROLLBACK statement, pgx would report a successful COMMIT
+	err = postgres.CommitConfirmed(ctx, tx.SQL.Commit, func(ctx context.Context, query string, answer *bool) error {
 		held.Release() // the pool may have no other connection
 		return postgres.QueryRow(ctx, db, query).Scan(answer)
 	})
 	switch {
+	case err == nil && endedByFn:
+		return fmt.Errorf("outbox: commit: %w", ErrTxEnded)
 	case err == nil:
 		return nil
 	case errors.Is(err, sql.ErrTxDone): // no COMMIT was sent; database/sql also ends a transaction when ctx ends

@@ -61,12 +61,10 @@ func (c TxConfig) Join(ctx context.Context, db Beginner, fn func(ctx context.Con
 		return fmt.Errorf("pgxtx: invalid TxConfig: %w", err)
 	}
 	target, tx, err := findTx(ctx, db)
-	if err == nil {
-		err = target.Require(ctx, string(c.Isolation))
-	}
 	if err != nil {
 		return fmt.Errorf("pgxtx: join: %w", err)
 	}
+	target.Level = string(c.Isolation)
 	return join(ctx, target, tx, fn)
 }
 

@@ -65,22 +65,26 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	if err != nil {
 		return fmt.Errorf("pgxtx: begin: %w", err)
 	}
-	defer tx.Rollback(ctx) //nolint:errcheck // if it fails, the transaction is over already or pgx closes its connection
+	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, carry(tx))
+	defer rollBack(ctx, scope, tx)
 	pool, pooled := db.(*pgxpool.Pool)
 	readOnly := pooled && postgres.OnReadOnlyServer(tx.Conn().PgConn())
-	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, carry(tx))
-	defer scope.End()
-	if err := fn(scope, tx); err != nil {
+	err = fn(scope, tx)
+	deserted := scope.End()
+	if err != nil {
 		if readOnly && postgres.ReadOnly(err) { // later connections may reach the primary
 			pool.Reset()
 		}
 		return nesting.Explain(scope, err)
 	}
-	if err := cmp.Or(ctx.Err(), scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
+	if err := cmp.Or(ctx.Err(), deserted, scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
+	endedByFn := tx.Conn().PgConn().TxStatus() == 'I' // after fn's own ROLLBACK statement, pgx would report a successful COMMIT
 	err = commit(ctx, db, tx)
 	switch {
+	case err == nil && endedByFn:
+		return fmt.Errorf("pgxtx: commit: %w", outbox.ErrTxEnded)
 	case err == nil:
 		return nil
 	case errors.Is(err, pgx.ErrTxClosed):
@@ -99,6 +103,17 @@ func commit(ctx context.Context, db Beginner, tx pgx.Tx) error {
 		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(asking pgx.Tx) error {
 			return asking.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(answer) // each query has another text, so none is cached
 		})
+	})
+}
+
+// rollBack ends tx unless it has committed. Only one goroutine at a time may use a connection of pgx. So while a joined call is still
+// running, rollBack only closes the socket, which ends the transaction on the server. That call later frees the connection.
+func rollBack(ctx context.Context, scope *txcontext.Scope, tx pgx.Tx) {
+	if scope.End() != nil {
+		native{tx}.Cut()
+	}
+	scope.AfterCalls(func() {
+		_ = tx.Rollback(ctx) // if it fails, the transaction is over already or pgx closes its connection
 	})
 }
 
@@ -167,6 +182,9 @@ func (n native) Abort(ctx context.Context) {
 		_ = n.tx.Conn().Close(ctx) // pgx closes the socket in any case
 	}
 }
+
+// Cut closes the socket, which is the only part of a connection that is safe for concurrent use.
+func (n native) Cut() { postgres.Cut(n.tx.Conn().PgConn().Conn()) }
 
 // explain adds the remedy to the errors that pgx's statement cache causes behind a pooler.
 func explain(err error) error {

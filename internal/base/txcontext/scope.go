@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"reflect"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -29,7 +30,13 @@ type Scope struct {
 
 	tx    any // a Tx; Value would allocate to convert it
 	ended atomic.Bool
-	lost  atomic.Pointer[error] // only in the first scope of a transaction
+	calls int // the running calls that have entered this scope or one inside it; guarded by the first scope's mu
+
+	// Only the first scope of a transaction uses these fields.
+	lost     atomic.Pointer[error]
+	mu       sync.Mutex
+	deserted bool   // see scope_calls.go
+	release  func() // from AfterCalls
 }
 
 // Handler describes the consumer whose handler runs in a Scope.
@@ -104,9 +111,6 @@ func (s *Scope) first() *Scope {
 	}
 	return s
 }
-
-// End notes that the scope's function has returned.
-func (s *Scope) End() { s.ended.Store(true) }
 
 // Ended reports whether the function of this scope, or of an outer one, has returned. The transaction may still be open: in a
 // batch, it then belongs to another event.

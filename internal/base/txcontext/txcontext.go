@@ -29,6 +29,8 @@ type Native interface {
 	Same(other Native) bool
 	// Abort makes sure that the transaction cannot commit.
 	Abort(ctx context.Context)
+	// Cut is Abort for a transaction that another goroutine is using.
+	Cut()
 }
 
 // Conn gives exclusive access to a driver's connection, like sql.Conn.

@@ -31,6 +31,8 @@ type Target struct {
 	Tx txcontext.Tx
 	// Outer is nil if the application began the transaction itself. The caller must then check that it is of the right database.
 	Outer *txcontext.Scope
+	// Level is the least isolation level that the call needs: "" or one of PostgreSQL's names.
+	Level string
 	pool  any
 }
 
@@ -58,9 +60,9 @@ func Find(ctx context.Context, pool any) (Target, error) {
 // levels are PostgreSQL's names of the isolation levels, weakest first.
 var levels = []string{"read uncommitted", "read committed", "repeatable read", "serializable"}
 
-// Require returns ErrCannotJoin if the transaction runs below level, which is "" or one of PostgreSQL's names.
-func (t Target) Require(ctx context.Context, level string) error {
-	wanted := slices.Index(levels, level)
+// checkLevel returns ErrCannotJoin if the transaction runs below t.Level.
+func (t Target) checkLevel(ctx context.Context) error {
+	wanted := slices.Index(levels, t.Level)
 	if wanted <= slices.Index(levels, "read committed") { // PostgreSQL has nothing weaker
 		return nil
 	}
@@ -78,7 +80,7 @@ func (t Target) Require(ctx context.Context, level string) error {
 	if t.Outer != nil && t.Outer.Rows != nil {
 		setting = "the consumer's ConsumerConfig.Isolation, or Dedup.Isolation in a chain that you built yourself"
 	}
-	return fmt.Errorf("%w: it runs at %s, and this call needs %s: raise %s", ErrCannotJoin, actual, level, setting)
+	return fmt.Errorf("%w: it runs at %s, and this call needs %s: raise %s", ErrCannotJoin, actual, t.Level, setting)
 }
 
 // Run calls fn in a savepoint. It returns fn's error as Explain does, and starts its own errors with prefix.
@@ -94,6 +96,10 @@ func (t Target) Run(ctx context.Context, prefix string, fn func(ctx context.Cont
 	}
 	p.name = "millrace_join_" + strconv.Itoa(depth)
 	if t.Outer != nil {
+		if !t.Outer.Enter() {
+			return own(errLate)
+		}
+		defer func() { err = leave(t.Outer, err) }()
 		if t.Outer.Joined.Swap(true) { // the rollback of one savepoint would undo the writes of the other
 			return own(fmt.Errorf("%w: another call has joined it and is still running: pass on the context that your function gets, "+
 				"and use a transaction from one goroutine at a time", ErrCannotJoin))
@@ -102,6 +108,9 @@ func (t Target) Run(ctx context.Context, prefix string, fn func(ctx context.Cont
 		p.scope.Rows = t.Outer.Rows
 	}
 	if err := p.scope.Lost(); err != nil {
+		return own(err)
+	}
+	if err := t.checkLevel(ctx); err != nil {
 		return own(err)
 	}
 	if err := p.begin(ctx); err != nil {
@@ -146,7 +155,7 @@ func (p *savepoint) begin(ctx context.Context) error {
 }
 
 func (p *savepoint) release(ctx context.Context) error {
-	if err := cmp.Or(ctx.Err(), p.scope.Lost()); err != nil {
+	if err := cmp.Or(p.scope.End(), ctx.Err(), p.scope.Lost()); err != nil {
 		return err
 	}
 	err := p.exec(ctx, "release savepoint "+p.name)
@@ -165,8 +174,12 @@ func (p *savepoint) release(ctx context.Context) error {
 // end rolls back unless the savepoint was released. If that fails, for example because rows are still open, the function's writes
 // remain. The whole transaction must fail then, even if its owner ignores the function's error.
 func (p *savepoint) end(ctx context.Context) {
-	defer p.scope.End()
-	if p.released || p.scope.Ended() {
+	deserted := p.scope.End()
+	if p.released || p.isLate() {
+		return
+	}
+	if deserted != nil {
+		p.failAll(deserted, func() { p.tx.Native.Cut() })
 		return
 	}
 	if p.forgetRows != nil {
@@ -180,17 +193,27 @@ func (p *savepoint) end(ctx context.Context) {
 	if !over(err) {
 		p.scope.Lose(reason)
 	}
+	p.failAll(reason, func() {
+		ctx, cancel := settling(ctx)
+		defer cancel()
+		p.tx.Native.Abort(ctx)
+	})
+}
+
+// failAll makes sure that the transaction cannot commit. It calls abortNative if only the driver's own API reaches the transaction.
+func (p *savepoint) failAll(reason error, abortNative func()) {
 	switch {
 	case p.scope.Rows != nil:
 		p.scope.Rows.Fail(cmp.Or(p.scope.Lost(), reason))
 	case p.tx.SQL != nil:
 		_ = p.tx.SQL.Rollback() // if it fails, the transaction is over already or ends with its connection
 	default:
-		ctx, cancel := settling(ctx)
-		defer cancel()
-		p.tx.Native.Abort(ctx)
+		abortNative()
 	}
 }
+
+// isLate reports whether the function around the savepoint has returned.
+func (p *savepoint) isLate() bool { return p.scope.Outer != nil && p.scope.Outer.Ended() }
 
 // notUndone explains why the rollback to the savepoint failed with err.
 func (p *savepoint) notUndone(ctx context.Context, err error) error {
@@ -209,7 +232,7 @@ func over(err error) bool {
 }
 
 func (p *savepoint) exec(ctx context.Context, statement string) (err error) {
-	if p.scope.Ended() { // in a batch, the statement would meet the savepoints of another event
+	if p.isLate() { // in a batch, the statement would meet the savepoints of another event
 		return errLate
 	}
 	ctx, cancel := settling(ctx)

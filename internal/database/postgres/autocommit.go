@@ -29,6 +29,9 @@ func (a *Autocommit) Same(other txcontext.Native) bool { return other == a }
 // Abort does nothing, because no transaction is open.
 func (*Autocommit) Abort(context.Context) {}
 
+// Cut does nothing, like Abort.
+func (*Autocommit) Cut() {}
+
 // IsAutocommit reports whether each statement of tx commits by itself.
 func IsAutocommit(tx txcontext.Tx) bool {
 	_, is := tx.Native.(*Autocommit)

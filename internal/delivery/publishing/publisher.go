@@ -28,6 +28,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/outbox"
@@ -115,14 +116,16 @@ func (p *Publisher) publish(topic string, messages []*message.Message) error {
 
 // join writes the messages in the transaction that their contexts carry. It does not commit.
 func (p *Publisher) join(topic string, messages []*message.Message) error {
-	copies := make([]*message.Message, len(messages))
-	for i, msg := range messages {
-		if hasEnded(msg.Context()) {
-			return errEnded
+	return nesting.Whole(messages[0].Context(), txOf(messages[0]), len(messages), func() error {
+		copies := make([]*message.Message, len(messages))
+		for i, msg := range messages {
+			if hasEnded(msg.Context()) {
+				return errEnded
+			}
+			copies[i] = copyWith(msg.Context(), msg)
 		}
-		copies[i] = copyWith(msg.Context(), msg)
-	}
-	return postgres.MarkLost(p.write(topic, copies))
+		return postgres.MarkLost(p.write(topic, copies))
+	})
 }
 
 // copyWith returns a copy of msg with that context. Unlike Watermill's Copy, it makes no channels, because nobody acks it.
