@@ -57,9 +57,10 @@ func JoinTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sq
 // so fn should have no effect outside the transaction.
 //
 // The context passed to fn carries the transaction, which commits if fn returns nil. fn must not commit or roll back. If fn returns an
-// error or panics, IndependentTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends.
+// error or panics, IndependentTx rolls back and passes the error or panic on unchanged. It also rolls back when ctx ends. A COMMIT that is
+// already running gets another half second, so a client that hangs up at that moment usually leaves you with a certain result.
 //
-// IndependentTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, or if ctx ended while COMMIT may have waited for a standby.
+// IndependentTx returns ErrOutcomeUnknown if the answer to COMMIT was lost, or if a slower COMMIT may have waited for a standby.
 // It returns ErrTxEnded if fn ended the transaction. After any other error, it has committed nothing.
 func IndependentTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
 	return TxConfig{}.IndependentTx(ctx, db, fn)
@@ -112,16 +113,7 @@ func (c TxConfig) IndependentTx(ctx context.Context, db *sql.DB, fn func(ctx con
 		return fmt.Errorf("outbox: invalid TxConfig: %w", err)
 	}
 	return postgres.Repeat(ctx, cmp.Or(c.MaxAttempts, postgres.DefaultAttempts), func() error {
-		tx, held, endTx, err := postgres.Hold(ctx, db, &sql.TxOptions{Isolation: c.Isolation})
-		if err != nil {
-			return fmt.Errorf("outbox: begin: %w", err)
-		}
-		defer endTx()
-		own := txcontext.Tx{SQL: tx}
-		if held != nil { // for pgxtx.Join
-			own.Conn = held
-		}
-		return runAndCommit(ctx, db, own, held, fn)
+		return runAndCommit(ctx, db, c.Isolation, true, fn)
 	})
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or the context ended while
-// COMMIT may have waited for a standby. To find out, call Lookup with an event of that transaction, and with a context that has not ended.
+// ErrOutcomeUnknown means that the transaction may or may not have committed: the answer to COMMIT was lost, or COMMIT was still running
+// half a second after the context had ended. To find out, call Lookup with an event of that transaction, and with a new context.
 //
 // A pipeline's Publisher also returns this error when it has given events random ids, and their write may still commit.
 var ErrOutcomeUnknown = sentinel.New(sentinel.OutcomeUnknown, "the database has not confirmed the commit, but the transaction may have committed")
@@ -49,19 +49,26 @@ func InTx(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.
 
 // readCommitted is InTx outside a handler.
 func readCommitted(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
-	tx, held, endTx, err := postgres.Hold(ctx, db, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	return runAndCommit(ctx, db, sql.LevelReadCommitted, false, fn)
+}
+
+// runAndCommit runs fn once in a transaction of its own. With forPGX, pgxtx can use that transaction too if db's driver is pgx.
+func runAndCommit(ctx context.Context, db *sql.DB, level sql.IsolationLevel, forPGX bool, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	lingering, stop := postgres.Linger(ctx)
+	defer stop()
+	begun, held, endTx, err := postgres.Hold(lingering, db, &sql.TxOptions{Isolation: level})
 	if err != nil {
 		return fmt.Errorf("outbox: begin: %w", err)
 	}
 	defer endTx()
-	return runAndCommit(ctx, db, txcontext.Tx{SQL: tx}, held, fn)
-}
-
-func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, held *postgres.Held, fn func(ctx context.Context, tx *sql.Tx) error) error {
+	tx := txcontext.Tx{SQL: begun}
+	if forPGX && held != nil {
+		tx.Conn = held
+	}
 	defer held.Release()
 	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, tx)
 	defer scope.End() //nolint:errcheck // this is for a panic, which rolls back in any case
-	err := fn(scope, tx.SQL)
+	err = fn(scope, tx.SQL)
 	deserted := scope.End()
 	if err != nil {
 		held.LeaveIfReadOnly(err)
@@ -71,7 +78,7 @@ func runAndCommit(ctx context.Context, db *sql.DB, tx txcontext.Tx, held *postgr
 		return fmt.Errorf("outbox: commit: %w", err)
 	}
 	endedByFn := held.Idle() // after fn's own ROLLBACK statement, pgx would report a successful COMMIT
-	err = postgres.CommitConfirmed(ctx, tx.SQL.Commit, func(ctx context.Context, query string, answer *bool) error {
+	err = lingering.Commit(tx.SQL.Commit, func(ctx context.Context, query string, answer *bool) error {
 		held.Release() // the pool may have no other connection
 		return postgres.QueryRow(ctx, db, query).Scan(answer)
 	})

@@ -99,7 +99,9 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 
 // commit fails if a synchronous standby may lack tx.
 func commit(ctx context.Context, db Beginner, tx pgx.Tx) error {
-	return postgres.CommitConfirmed(ctx, func() error { return tx.Commit(ctx) }, func(ctx context.Context, query string, answer *bool) error {
+	lingering, stop := postgres.Linger(ctx)
+	defer stop()
+	return lingering.Commit(func() error { return tx.Commit(lingering) }, func(ctx context.Context, query string, answer *bool) error {
 		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(asking pgx.Tx) error {
 			return asking.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(answer) // each query has another text, so none is cached
 		})

@@ -1,14 +1,20 @@
 package failover_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
+	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -125,6 +131,82 @@ func TestWithoutAStandbyACancelledCommitThatSucceedsIsConfirmed(t *testing.T) {
 	for name, err := range cancelledCommits(t, db, dsn) {
 		require.NoError(t, err, name)
 	}
+}
+
+// hangingUp is a connection that ends a context when it has sent a COMMIT, as a client would that hangs up at that moment.
+type hangingUp struct {
+	net.Conn
+	hangUp *atomic.Pointer[context.CancelFunc]
+}
+
+func (c hangingUp) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if bytes.HasSuffix(bytes.ToLower(b), []byte("commit\x00")) {
+		(*c.hangUp.Load())()
+	}
+	return n, err
+}
+
+type hangingUpDialer struct {
+	hangUp atomic.Pointer[context.CancelFunc]
+}
+
+func (d *hangingUpDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	return hangingUp{conn, &d.hangUp}, err
+}
+
+func (d *hangingUpDialer) Dial(network, address string) (net.Conn, error) {
+	return d.DialContext(context.Background(), network, address)
+}
+
+func (d *hangingUpDialer) DialTimeout(network, address string, _ time.Duration) (net.Conn, error) {
+	return d.Dial(network, address)
+}
+
+func TestAClientThatHangsUpDuringAnOrdinaryCommitGetsItsSuccess(t *testing.T) {
+	t.Parallel()
+	pair, dialer := newPair(t), &hangingUpDialer{}
+	connector, err := pq.NewConnector(pair.DSN)
+	require.NoError(t, err)
+	connector.Dialer(dialer)
+	onPQ := sql.OpenDB(connector)
+	defer onPQ.Close()
+	config, err := pgxpool.ParseConfig(pair.DSN)
+	require.NoError(t, err)
+	config.ConnConfig.DialFunc = dialer.DialContext
+	onPGX, err := pgxpool.NewWithConfig(t.Context(), config)
+	require.NoError(t, err)
+	defer onPGX.Close()
+	adapted := pgxtx.OpenDB(onPGX)
+	defer adapted.Close()
+
+	var confirmed []string
+	for name, call := range map[string]func(ctx context.Context, id string) error{
+		"lib/pq": func(ctx context.Context, id string) error { return outbox.JoinTx(ctx, onPQ, place(id)) },
+		"OpenDB": func(ctx context.Context, id string) error { return outbox.JoinTx(ctx, adapted, place(id)) },
+		"pgxtx": func(ctx context.Context, id string) error {
+			return pgxtx.Join(ctx, onPGX, func(ctx context.Context, tx pgx.Tx) error {
+				_, err := tx.Exec(ctx, insertOrder, id)
+				return err
+			})
+		},
+	} {
+		for try := 1; ; try++ { // on a busy machine, a COMMIT can take longer than half a second
+			id := fmt.Sprint(name, try)
+			ctx, cancel := context.WithCancel(t.Context())
+			dialer.hangUp.Store(&cancel)
+			err := call(ctx, id)
+			require.Error(t, ctx.Err(), "the client has not hung up")
+			if err == nil {
+				confirmed = append(confirmed, id)
+				break
+			}
+			require.Less(t, try, 5, "%s: %v", name, err)
+		}
+	}
+	pair.FailOver()
+	require.Subset(testkit.Promise(t), testkit.Column[string](t, pair.DB, "select event_id from millrace.outbox"), confirmed)
 }
 
 // The COMMIT could have gone to the old primary, and only the question about a standby to the promoted server.

@@ -11,7 +11,6 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
-	"time"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
@@ -20,12 +19,8 @@ import (
 // A session with synchronous_commit=local has chosen not to wait, and its standby may not even exist.
 const hasStandby = `(current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local' and not pg_is_in_recovery())`
 
-var (
-	//go:embed sql/await_standby.sql
-	awaitStandbySQL string
-	//go:embed sql/sole_primary.sql
-	solePrimarySQL string
-)
+//go:embed sql/await_standby.sql
+var awaitStandbySQL string
 
 // Confirmed takes the result of a commit that ran under ctx. It replaces a success with an error if ctx has ended, because the driver
 // may then have cancelled the wait for the standby. Treat that error like a lost answer.
@@ -34,29 +29,6 @@ func Confirmed(ctx context.Context, err error) error {
 		return fmt.Errorf("the context ended during COMMIT, so a synchronous standby may lack the transaction: %w", ctx.Err())
 	}
 	return err
-}
-
-// CommitConfirmed calls commit, and works like Confirmed. It is for a user's transaction. No inbox protects that transaction from a
-// repeat, so its success must not become an error without need. If ctx has ended, CommitConfirmed therefore asks the server whether
-// there was a standby to wait for.
-//
-// ask runs a query on the transaction's pool, and scans its one value. It needs another connection, because lib/pq closes a cancelled one.
-func CommitConfirmed(ctx context.Context, commit func() error, ask func(ctx context.Context, query string, answer *bool) error) error {
-	sent := time.Now()
-	if err := commit(); err != nil {
-		return err
-	}
-	doubt := Confirmed(ctx, nil)
-	if doubt == nil {
-		return nil
-	}
-	asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), Grace)
-	defer cancel()
-	var sole bool
-	if err := ask(asking, fmt.Sprintf(solePrimarySQL, (time.Since(sent)+Grace).Milliseconds()), &sole); err != nil || !sole {
-		return doubt // without err, whose SQLSTATE callers would take for that of the COMMIT
-	}
-	return nil
 }
 
 // AwaitStandby returns a statement that makes its transaction's commit wait until the synchronous standby has all earlier commits.
