@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/attachment"
 	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/base/withtx"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -153,6 +154,8 @@ func txOf(messages []*message.Message) (tx txcontext.Tx, err error) {
 		}
 		own := txcontext.From(msg.Context())
 		switch {
+		case withtx.Dropped(msg):
+			return tx, fmt.Errorf("outbox: publish: message %d: %w in its context: %w", i, ErrNoTx, withtx.ErrDropped)
 		case !own.Exists():
 			return tx, txcontext.Missing(msg.Context(), fmt.Errorf("outbox: publish: message %d: %w in its context", i, ErrNoTx))
 		case tx.Exists() && !tx.Same(own):

@@ -6,7 +6,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/base/withtx"
 )
 
 // WithTx returns a publisher that writes every message in tx, so the events commit or roll back with your rows. It replaces
@@ -17,6 +18,10 @@ import (
 // publisher must be a pipeline's Publisher or Outbox, or a decorator of one, such as [WithKeys]. WithTx passes tx in each message's
 // context, which other publishers ignore. It does that on copies, so you can use your messages again after the commit.
 // Put WithKeys inside WithTx. Around WithTx, it does not replace a partition_key that a message already has.
+//
+// Put your own decorators around WithTx. Inside it, a decorator must keep each message's context, so it must call CopyWithContext and not
+// Copy. Otherwise Publish returns ErrNoTx, and writes nothing. Publish recognises such a message by its UUID. If the UUID is empty, or the
+// decorator replaces it or publishes after it has returned, a pipeline's Publisher commits the event by itself.
 //
 // You commit tx yourself. Roll it back if Publish fails. Publish fails after tx has ended, and returns ErrNoTx if tx is nil.
 // Close does nothing, because other transactions still need publisher.
@@ -33,13 +38,7 @@ func (p txPublisher) Publish(topic string, messages ...*message.Message) error {
 	if p.tx == nil { // a pipeline's Publisher would commit the events by itself
 		return fmt.Errorf("outbox: publish: %w: WithTx was given nil", ErrNoTx)
 	}
-	copies := make([]*message.Message, len(messages))
-	for i, msg := range messages {
-		if msg != nil { // the outbox reports a nil message
-			copies[i] = event.InTx(msg.Context(), msg.Copy(), p.tx)
-		}
-	}
-	return p.next.Publish(topic, copies...)
+	return withtx.Publish(p.next, txcontext.Tx{SQL: p.tx}, topic, messages)
 }
 
 func (txPublisher) Close() error { return nil }

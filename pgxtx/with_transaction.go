@@ -6,6 +6,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/millrace-go/millrace/internal/base/withtx"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -28,13 +29,7 @@ func (p txPublisher) Publish(topic string, messages ...*message.Message) error {
 	if p.tx == nil { // a pipeline's Publisher would commit the events by itself
 		return fmt.Errorf("pgxtx: publish: %w: WithTx was given nil", outbox.ErrNoTx)
 	}
-	copies := make([]*message.Message, len(messages))
-	for i, msg := range messages {
-		if msg != nil { // the outbox reports a nil message
-			copies[i] = InTx(msg.Context(), msg.Copy(), p.tx)
-		}
-	}
-	return p.next.Publish(topic, copies...)
+	return withtx.Publish(p.next, carry(p.tx), topic, messages)
 }
 
 func (txPublisher) Close() error { return nil }

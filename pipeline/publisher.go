@@ -13,6 +13,9 @@ import "github.com/ThreeDotsLabs/watermill/message"
 // uses a connection of the pipeline's pool, and tries another connection if the first breaks. If Publish returns
 // outbox.ErrOutcomeUnknown, the events may have committed, or may still commit.
 //
+// If the messages of one call carry different transactions, or only some carry one, Publish writes them in separate steps. After an
+// error, the earlier messages may have committed.
+//
 // Publish logs each error that it returns. Like watermill-kafka, it refuses an invalid topic, a record that is too large, and the
 // metadata key _watermill_message_uuid.
 //

@@ -28,6 +28,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/base/withtx"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -61,6 +62,9 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if i := slices.Index(messages, nil); i >= 0 {
 		err = fmt.Errorf("%w: message %d is nil", event.ErrInvalid, i)
 	}
+	if err == nil {
+		err = checkTransactions(destination, opened, messages)
+	}
 	if err = event.Permanent(err); err == nil {
 		topic = destination
 		dropLentUUIDs(opened, messages)
@@ -70,6 +74,17 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		// Callers often drop the error, because a broker rarely refuses a message.
 		p.logger.Error("Publish has failed", err, watermill.LogFields{"topic": topic, "messages": len(messages)})
 		return fmt.Errorf("publisher: %w", err)
+	}
+	return nil
+}
+
+// checkTransactions fails if a message has lost the transaction that WithTx gave it. The event would otherwise commit by itself, and
+// survive a rollback.
+func checkTransactions(topic string, opened, messages []*message.Message) error {
+	for i, content := range opened {
+		if withtx.Dropped(messages[i]) || content != messages[i] && withtx.DroppedInEnvelope(topic, content) {
+			return fmt.Errorf("message %d: %w: %w", i, outbox.ErrNoTx, withtx.ErrDropped)
+		}
 	}
 	return nil
 }

@@ -1,0 +1,107 @@
+// Package withtx passes the transaction of outbox.WithTx and pgxtx.WithTx to a publisher, and notices when a decorator drops it.
+//
+// The transaction travels in each message's context. Watermill's Message.Copy drops the context, and a pipeline's Publisher would then
+// commit the event by itself. So this package remembers the messages of each running call, and that publisher asks Dropped.
+//
+// A mark in the metadata would survive the copy too. But decorators would sign it, put it into envelopes, and send it to other brokers.
+// So a message is recognised by the address of its UUID's bytes, which every copy shares. The UUID's value would not do, because two
+// handlers may publish the same message at the same time, and only one of them in a transaction.
+package withtx
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"unsafe"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
+)
+
+// ErrDropped names the cause if Dropped or DroppedInEnvelope returns true.
+var ErrDropped = errors.New("a decorator inside WithTx has dropped the message's context: " +
+	"let it call CopyWithContext instead of Copy, or put it around WithTx")
+
+// Publish passes copies of the messages to publisher. Their contexts carry tx.
+func Publish(publisher message.Publisher, tx txcontext.Tx, topic string, messages []*message.Message) error {
+	copies := make([]*message.Message, len(messages))
+	keys := make([]key, 0, 2*len(messages))
+	for i, msg := range messages {
+		if msg == nil {
+			continue // the outbox reports it
+		}
+		own := copyWithOwnUUID(msg)
+		own.SetContext(txcontext.With(msg.Context(), tx))
+		copies[i] = own
+		if own.UUID != "" {
+			keys = append(keys, byAddress(own), byValue(topic, own))
+		}
+	}
+	running.add(keys, 1)
+	defer running.add(keys, -1)
+	return publisher.Publish(topic, copies...)
+}
+
+// copyWithOwnUUID returns a copy whose UUID has the same value, at an address that no other message has.
+func copyWithOwnUUID(msg *message.Message) *message.Message {
+	own := msg.Copy()
+	id := msg.Metadata[event.IDKey]
+	if !followup.Generated(msg.UUID, id) {
+		own.UUID = strings.Clone(msg.UUID)
+		return own
+	}
+	both := msg.UUID + id // followup.Generated needs the two as halves of one string
+	own.UUID, own.Metadata[event.IDKey] = both[:len(id)], both[len(id):]
+	return own
+}
+
+// Dropped reports whether msg comes from a running Publish, but has no transaction.
+func Dropped(msg *message.Message) bool { return lacksTx(msg) && running.has(byAddress(msg)) }
+
+// DroppedInEnvelope is Dropped for a message out of a forwarder's envelope. Its UUID was decoded from JSON, so it has another address,
+// and only its value and the topic can tell.
+func DroppedInEnvelope(topic string, msg *message.Message) bool {
+	return lacksTx(msg) && running.has(byValue(topic, msg))
+}
+
+func lacksTx(msg *message.Message) bool { return !txcontext.From(msg.Context()).Exists() }
+
+// key identifies a message. It has either an address, or a topic and a UUID.
+type key struct {
+	address     *byte
+	topic, uuid string
+}
+
+func byAddress(msg *message.Message) key {
+	return key{address: unsafe.StringData(msg.UUID)} //nolint:gosec // only compared
+}
+
+func byValue(topic string, msg *message.Message) key { return key{topic: topic, uuid: msg.UUID} }
+
+// running has the messages of all running calls of Publish. It is global, because WithTx cannot reach the publisher behind a decorator.
+var running = counts{of: map[key]int{}}
+
+type counts struct {
+	mu sync.Mutex
+	of map[key]int
+}
+
+func (c *counts) add(keys []key, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, k := range keys {
+		c.of[k] += n
+		if c.of[k] == 0 {
+			delete(c.of, k)
+		}
+	}
+}
+
+func (c *counts) has(k key) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.of[k] > 0
+}
