@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
@@ -84,6 +85,8 @@ type effectRun struct {
 	scope txcontext.Scope
 	watch postgres.PoolWatch
 
+	savepoints atomic.Uint64 // see txcontext.Tx
+
 	ctx     context.Context //nolint:containedctx // the context under the watch, or that of the insert of the queued rows
 	done    context.CancelFunc
 	allowed time.Duration
@@ -104,7 +107,7 @@ func (t *effectTx) newRun(ctx context.Context, e *Event, due time.Duration) *eff
 	run.late = run.allowed < due/2
 	own := txcontext.Tx{SQL: t.tx, Queue: run.later.add}
 	if t.held != nil {
-		own.Conn = t.held
+		own.Conn, own.Savepoints = t.held, &run.savepoints
 	}
 	run.scope.Pool, run.scope.Rows, run.scope.Handler.Consumer = t.store.db, &run.later, e.Consumer
 	run.ctx, run.done = context.WithTimeout(run.scope.Begin(ctx, own), run.allowed)

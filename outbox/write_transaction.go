@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
@@ -63,7 +64,7 @@ func runAndCommit(ctx context.Context, db *sql.DB, level sql.IsolationLevel, for
 	defer endTx()
 	tx := txcontext.Tx{SQL: begun}
 	if forPGX && held != nil {
-		tx.Conn = held
+		tx.Conn, tx.Savepoints = held, new(atomic.Uint64)
 	}
 	defer held.Release()
 	scope := (&txcontext.Scope{Pool: db}).Begin(ctx, tx)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
-	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -130,11 +129,10 @@ func result[T any](t *handlerTx, do func() (T, error)) (value T, err error) {
 	return value, err
 }
 
-// savepoints numbers the savepoints of the process, because several calls of FromContext can share a transaction.
-var savepoints atomic.Uint64
-
+// Begin numbers the savepoints of each handler from 1. Before PostgreSQL 17, each name takes entries in pg_stat_statements, so names that
+// never repeat would evict the application's queries.
 func (t *handlerTx) Begin(ctx context.Context) (pgx.Tx, error) {
-	name := "pgxtx_" + strconv.FormatUint(savepoints.Add(1), 10)
+	name := "pgxtx_" + strconv.FormatUint(t.inbox.Savepoints.Add(1), 10)
 	if _, err := t.Exec(ctx, "savepoint "+name); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync/atomic"
 )
 
 // Tx is a transaction of database/sql, of a driver's own API, or of both. The zero value is no transaction.
@@ -17,6 +18,8 @@ type Tx struct {
 	Queue func(query string, args []any) error
 	// Conn is the connection under SQL. Only the transactions of a handler, of outbox.JoinTx and of outbox.IndependentTx have it.
 	Conn Conn
+	// Savepoints counts the savepoints that pgxtx has made on Conn for one handler or function. It is set whenever Conn is.
+	Savepoints *atomic.Uint64
 }
 
 // Native is a transaction of a driver's own API.
