@@ -48,6 +48,7 @@ package ledger
 // The special cases are explained where they are handled:
 //
 //	a recreated topic                  internal/incarnations
+//	the order of sending               internal/sending
 //	findings that outlive a run        run_history.go
 //	a compacted topic                  pass_compacted.go
 //	another broker than Kafka          run_without_kafka.go

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
+	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
 
 // maxFirst is how many events a plan names.
@@ -324,6 +325,11 @@ func (p *refillPlan) nothingSent() error {
 
 // arrange sorts the events of each key by their places. The scan has that order only within a shard, and without scheduled events.
 func (p *refillPlan) arrange(ctx context.Context) error {
+	orders, err := sending.Load(ctx, p.db, p.config.Schema, map[string]string{p.request.Topic: ""})
+	if err != nil {
+		return err
+	}
+	p.order.Sending = orders[p.request.Topic]
 	if p.order.Sort() {
 		if err := p.placeScheduled(ctx); err != nil {
 			return err

@@ -81,16 +81,15 @@ func (p *refillPlan) noteOffsets(events []refill.Event) {
 
 // warnOfOvertaken warns of events that would take effect after a later event of their key.
 func (p *refillPlan) warnOfOvertaken(ctx context.Context) error {
-	search := successor.Search{Topic: p.request.Topic, Read: p.fromPrimary, Has: func(ctx context.Context, ids []string) ([]bool, error) {
-		return p.inbox.Handled(ctx, p.traits, ids)
-	}}
+	handled := func(ctx context.Context, ids []string) ([]bool, error) { return p.inbox.Handled(ctx, p.traits, ids) }
+	search := successor.Search{Topic: p.request.Topic, Order: p.order.Sending, Read: p.fromPrimary, Has: handled}
 	overtaken := 0
 	for _, k := range p.keys {
 		for _, e := range k.events {
 			if k.key == nil || *k.key == columns.NoKey || e.Waiting {
 				continue
 			}
-			is, err := search.Overtaken(ctx, successor.Event{Key: *k.key, Shard: e.Shard, Position: e.Position, SentAt: e.SentAt})
+			is, err := search.Overtaken(ctx, successor.Event{Key: *k.key, Shard: e.Shard, Receipt: e.Receipt()})
 			if err != nil {
 				return fmt.Errorf("look for later events of the keys: %w", err)
 			}

@@ -30,16 +30,12 @@ var (
 	repairResultsSQL string
 	//go:embed sql/repair_pick.sql
 	repairPickSQL string
-	//go:embed sql/repair_first.sql
-	repairFirstSQL string
 )
 
 const (
 	// repairRunningSQL locks the repair that has not ended, and says whether a process drives it.
 	repairRunningSQL = `select id::text, coalesce(lease_until > {{schema}}.clock(), false) from {{schema}}.ledger_repair where state = 'running' for update`
 	repairHaltSQL    = `select cancel, actor, reason from {{schema}}.job_halt where job_id = $1::uuid`
-	// repairCountSQL continues repair_pick.sql.
-	repairCountSQL = `select count(*), count(*) filter (where not left_out) from found`
 )
 
 var (
@@ -106,7 +102,7 @@ func (r RepairRequest) Validate() error {
 	return errors.Join(errs...)
 }
 
-// limit returns Limit as a value for SQL's LIMIT.
+// limit returns the most events that the repair may send.
 func (r RepairRequest) limit() int64 {
 	if r.Limit == 0 {
 		return math.MaxInt64
@@ -156,10 +152,11 @@ func (l *Ledger) planRepair(ctx context.Context, request *RepairRequest) (plan R
 		return plan, risky, err
 	}
 	plan.AtRisk = int64(len(risky.ids))
-	args := request.arguments(risky.ids)
-	if err := postgres.QueryRow(ctx, l.db, l.query(repairPickSQL+repairCountSQL), args...).Scan(&plan.Found, &plan.Count); err != nil {
+	events, found, err := l.pickEvents(ctx, l.db, *request, risky)
+	if err != nil {
 		return plan, risky, err
 	}
+	plan.Found, plan.Count = found, int64(len(events))
 	plan.Skipped = plan.Found - plan.Count
 	if request.Limit > 0 {
 		plan.Count = min(plan.Count, request.Limit)
@@ -168,11 +165,10 @@ func (l *Ledger) planRepair(ctx context.Context, request *RepairRequest) (plan R
 		return plan, risky, fmt.Errorf("%d of the %d named events: %w among the missing_in_topic findings of run %s", int64(len(request.EventIDs))-plan.Found,
 			len(request.EventIDs), ErrNotFound, run.id)
 	}
-	plan.Events, err = postgres.Collect(ctx, l.db, func(e *RepairEvent) []any {
-		e.Result = ResendWaiting
-		return []any{&e.N, &e.EventID, &e.Shard, &e.Position, &e.Topic}
-	}, l.query(repairPickSQL+repairFirstSQL), append(args, min(request.limit(), MaxPage))...)
-	return plan, risky, err
+	for n, e := range events[:min(plan.Count, MaxPage)] {
+		plan.Events = append(plan.Events, RepairEvent{N: int64(n + 1), EventID: e.ID, Shard: e.Shard, Position: e.Position, Topic: e.topic, Result: ResendWaiting})
+	}
+	return plan, risky, nil
 }
 
 // arguments are $1 to $3 of repair_pick.sql.
@@ -284,7 +280,7 @@ func (l *Ledger) repair(ctx context.Context, publisher Publisher, request Repair
 func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repairRun) error {
 	id := uuid.Must(uuid.NewV7()).String()
 	var until sql.NullTime
-	var found, count int64
+	var count int64
 	err := postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
 		if err := requirePrimary(ctx, tx); err != nil {
 			return err
@@ -306,15 +302,19 @@ func (l *Ledger) beginRepair(ctx context.Context, request RepairRequest, r *repa
 				return err
 			}
 		}
-		err := tx.QueryRowContext(ctx, l.query(repairPickSQL+repairBeginSQL), append(request.arguments(r.risk.ids), request.limit(), id, request.By.Actor,
-			request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds())...).Scan(&found, &count, &until)
-		switch {
-		case err != nil:
+		events, _, err := l.pickEvents(ctx, tx, request, r.risk) // another repair may have sent some since the plan
+		if err != nil {
 			return err
+		}
+		count = min(int64(len(events)), request.limit())
+		switch {
 		case request.Expect != nil && *request.Expect != count:
 			return fmt.Errorf("%w: %d would be sent, not %d", inbox.ErrUnexpectedCount, count, *request.Expect)
+		case count == 0:
+			return nil
 		}
-		return nil
+		args := []any{id, request.RunID, request.By.Actor, request.By.Reason, request.PerSecond, l.config.Lease.Milliseconds()}
+		return tx.QueryRowContext(ctx, l.query(repairBeginSQL), append(args, pickedColumns(events[:count])...)...).Scan(&until)
 	})
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/ledger/internal/sending"
 	"github.com/millrace-go/millrace/ledger/internal/successor"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
@@ -31,9 +32,10 @@ type lackedEvent struct {
 // excuseCompacted finds the events of a page that have StateCompacted. The keys of the result are "CONSUMER/EVENT_ID". See hear for
 // page and args.
 func (r *run) excuseCompacted(ctx context.Context, read reader, heard []outsideEvent, page string, args []any) (map[string]string, error) {
-	searches, excused := r.successorSearches(), map[string]string{}
-	if len(searches) == 0 {
-		return excused, nil
+	excused := map[string]string{}
+	searches, err := r.successorSearches(ctx)
+	if err != nil || len(searches) == 0 {
+		return excused, err
 	}
 	known, err := r.classifyArguments(heard, nil)
 	if err != nil {
@@ -70,16 +72,26 @@ func (r *run) excuseCompacted(ctx context.Context, read reader, heard []outsideE
 }
 
 // successorSearches returns a search for each consumer of a compacted topic. A Reader needs none, because its offset passes the gaps.
-func (r *run) successorSearches() map[topicReader]*successor.Search {
+func (r *run) successorSearches(ctx context.Context) (map[topicReader]*successor.Search, error) {
+	var readers []topicReader
 	for _, t := range r.plan.Proof.Readers {
 		hasInbox := t.Witness == "" || peerOf(t.Witness) != ""
 		if hasInbox && r.searches[t] == nil && slices.ContainsFunc(r.plan.Topics, func(p TopicReport) bool { return p.Compacted && p.Topic == t.Topic }) {
-			r.searches[t] = &successor.Search{Topic: t.Topic, Read: r.evidence, Has: func(ctx context.Context, ids []string) ([]bool, error) {
-				return r.hasFinished(ctx, t, ids)
-			}}
+			readers = append(readers, t)
 		}
 	}
-	return r.searches
+	if len(readers) == 0 {
+		return r.searches, nil
+	}
+	orders, err := sending.Load(ctx, r.db, r.config.Schema, r.plan.Proof.Topics)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range readers {
+		finished := func(ctx context.Context, ids []string) ([]bool, error) { return r.hasFinished(ctx, t, ids) }
+		r.searches[t] = &successor.Search{Topic: t.Topic, Order: orders[t.Topic], Read: r.evidence, Has: finished}
+	}
+	return r.searches, nil
 }
 
 func (r *run) hasFinished(ctx context.Context, t topicReader, ids []string) (finished []bool, err error) {

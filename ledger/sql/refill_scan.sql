@@ -17,7 +17,7 @@ with page as materialized (
            cross join lateral (select * from {{schema}}.outbox o where o.shard = u.shard and o.position = u.position offset 0) o) o
 ), sent as (
   select p.*, coalesce(x.kafka_partition, r.partition) as partition, coalesce(x.kafka_offset, r."offset") as "offset", r.sent_at,
-         r.partition as first_partition, r."offset" as first_offset
+         r.partition as first_partition, r."offset" as first_offset, x.kafka_offset is not null as resent
     from page p
    cross join lateral (
          select b.topic, nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset", b.sent_at
@@ -49,6 +49,8 @@ select json_build_object(
          'events', coalesce((select json_agg(json_build_object(
              'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset", 'bytes', bytes,
              'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', deliver_at > created_at,
+             'due_at', floor(extract(epoch from least(greatest(created_at, deliver_at, 'epoch'), sent_at)) * 1000000)::bigint,
+             'first', case when resent then json_build_object('partition', first_partition, 'offset', first_offset) end,
              'restored', created_at < (select restored_until from {{schema}}.ledger_control),
              'type', event_type, 'erased', jsonb_typeof(erasure) = 'object', 'hash', erasure ->> 'sha256')
              order by shard, position) from chosen), '[]'))::text

@@ -1,8 +1,7 @@
 -- Selects the events that a run found missing in topics; other statements continue this one. left_out marks events that must not be
 -- sent. These are events resent after the run's snapshot, and those of $3.
 -- $1 run_id, $2 event_ids, null = all, $3 the event_ids that could take effect twice.
--- Rows: event_id, shard, position, topic, found_at, left_out. Indexes: ledger_finding_pkey, ledger_resend_position_idx,
--- outbox_shard_position_key, outbox_receipt_batch_pkey.
+-- Rows: event_id, shard, position, topic, found_at, left_out. Indexes: ledger_finding_pkey, ledger_resend_position_idx.
 with picked as materialized (
   select f.event_id, f.shard, f.position, coalesce(f.topic, '') as topic, f.found_at,
          exists (select from {{schema}}.ledger_resend x
@@ -13,13 +12,4 @@ with picked as materialized (
     join {{schema}}.ledger_listing f on f.run_id = $1::uuid
    where r.id = $1::uuid and f.kind = 'missing_in_topic' and f.position is not null
      and case when $2::text[] is null then f.state = 'open' else f.event_id = any($2::text[]) and f.state in ('open', 'part') end
-), found as materialized (
-  -- A key's events are in position order, but a scheduled event is placed at the time it was sent.
-  select p.*, case when o.scheduled then r.sent_at
-                   else max(r.sent_at) filter (where o.scheduled is not true) over (partition by p.shard, o.partition_key order by p.position) end as at
-    from picked p
-    left join lateral (select o.partition_key, o.deliver_at > o.created_at as scheduled from {{schema}}.outbox o
-                        where o.shard = p.shard and o.position = p.position offset 0) o on true
-    left join lateral (select b.sent_at from {{schema}}.outbox_receipt_batch b
-                        where b.shard = p.shard and b.bucket = p.position >> 10 and p.position = any(b.positions) order by b.id limit 1) r on true
 )

@@ -1,6 +1,7 @@
--- Says where the events of a repair were sent. Parameters and indexes: see repair_pick.sql, which comes first.
+-- Says where the events of a repair were sent. Parameters: see repair_pick.sql, which comes first.
 -- Rows: topic, event_id, partition, offset, the earliest time at which a consumer can have had it, in microseconds, whether it may
 -- have come back from an archive, and whether it was first sent before the time $4.
+-- Indexes, of each event: outbox_shard_position_key, outbox_receipt_batch_pkey.
 select p.topic, p.event_id, r.partition, r."offset", floor(extract(epoch from greatest(o.created_at, 'epoch')) * 1000000)::bigint,
        o.created_at < (select restored_until from {{schema}}.ledger_control) is true, coalesce(r.sent_at, o.created_at) < $4::timestamptz
   from picked p

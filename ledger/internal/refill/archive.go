@@ -143,6 +143,7 @@ func decode(line []byte) (e Event, topic string, err error) {
 	e = Event{
 		Shard: row.Shard, Position: row.Position, ID: row.EventID, Key: row.Key, Type: row.Type, Partition: receipt.Partition, Offset: receipt.Offset,
 		SentAt: receipt.SentAt.UnixMicro(), Bytes: len(line) / 2, Scheduled: row.DeliverAt.After(row.CreatedAt), Erased: row.Erased(), Line: line,
+		DueAt: max(row.CreatedAt.UnixMicro(), row.DeliverAt.UnixMicro()),
 	}
 	return e, cmp.Or(receipt.Topic, row.Topic), nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
 
 var (
@@ -36,12 +37,16 @@ type Event struct {
 	Type      string  `json:"type"`
 	Partition *int32  `json:"partition"`
 	Offset    *int64  `json:"offset"`
-	SentAt    int64   `json:"sent_at"` // microseconds
+	SentAt    int64   `json:"sent_at"` // of the first receipt, in microseconds
+	DueAt     int64   `json:"due_at"`  // see sending.Receipt
 	Bytes     int     `json:"bytes"`
 	Scheduled bool    `json:"scheduled"`
 	Restored  bool    `json:"restored"` // it may have come back from an archive
 	Erased    bool    `json:"erased"`
 	Hash      string  `json:"hash"` // of an erased event's payload, in hexadecimal; "" = it had none
+
+	// First is the place of the first record, if Partition and Offset are those of a repair's copy.
+	First *FirstRecord `json:"first"`
 
 	// Waiting means that the event is blocked in the inbox, as delivered. It only needs its place.
 	Waiting bool `json:"-"`
@@ -50,6 +55,21 @@ type Event struct {
 	Line       []byte `json:"-"` // of an archived event
 	// Record is the content of an event that only the topic has. Such an event has no shard and no position.
 	Record *inbox.Event `json:"-"`
+}
+
+// FirstRecord is where an event's first receipt places it.
+type FirstRecord struct {
+	Partition *int32 `json:"partition"`
+	Offset    *int64 `json:"offset"`
+}
+
+// Receipt returns the facts that give the event its place in the order of sending.
+func (e Event) Receipt() sending.Receipt {
+	r := sending.Receipt{Partition: e.Partition, Offset: e.Offset, SentAt: e.SentAt, Position: e.Position, Scheduled: e.Scheduled, DueAt: e.DueAt}
+	if e.First != nil {
+		r.Partition, r.Offset = e.First.Partition, e.First.Offset
+	}
+	return r
 }
 
 // Inbox is a consumer's inbox for one topic, in this database or in a peer's.

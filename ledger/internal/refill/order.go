@@ -5,6 +5,8 @@ import (
 	"hash/maphash"
 	"maps"
 	"slices"
+
+	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
 
 // placeBits leaves room after each position, for scheduled events.
@@ -18,19 +20,37 @@ const firstRecord = -1 << 61
 //
 // Call Add for every event, then Sort, then Pass for every event if there is any scheduled one, then Settle.
 type Order struct {
+	Sending sending.Order // of the topic; set it before Sort
+
 	keys   map[string][]slot // in the order of sending
 	places map[string]int64  // by id
 }
 
 // slot is a scheduled event.
 type slot struct {
-	id               string
-	sentAt, position int64
-	after            int64 // the highest position that it follows
+	id      string
+	receipt sending.Receipt
+	after   int64 // the highest position that it follows
 }
 
-func (s slot) compare(other slot) int {
-	return cmp.Or(cmp.Compare(s.sentAt, other.sentAt), cmp.Compare(s.position, other.position))
+// SortAsOneKey sorts values by the places that their events would have if they shared a key.
+func SortAsOneKey[T any](values []T, sent sending.Order, eventOf func(T) Event) {
+	order, key := Order{Sending: sent}, ""
+	keyed := func(value T) Event {
+		e := eventOf(value)
+		e.Key = &key
+		return e
+	}
+	for _, value := range values {
+		order.Add(keyed(value))
+	}
+	if order.Sort() {
+		for _, value := range values {
+			order.Pass([]Event{keyed(value)})
+		}
+		order.Settle()
+	}
+	slices.SortFunc(values, func(a, b T) int { return cmp.Compare(order.Place(eventOf(a)), order.Place(eventOf(b))) })
 }
 
 // Add notes an event if it is scheduled.
@@ -41,16 +61,18 @@ func (o *Order) Add(e Event) {
 	if o.keys == nil {
 		o.keys = map[string][]slot{}
 	}
-	o.keys[*e.Key] = append(o.keys[*e.Key], slot{e.ID, e.SentAt, e.Position, e.Position})
+	o.keys[*e.Key] = append(o.keys[*e.Key], slot{e.ID, e.Receipt(), e.Position})
 }
 
 // Sort reports whether there is a scheduled event.
 func (o *Order) Sort() bool {
 	for _, slots := range o.keys {
-		slices.SortFunc(slots, slot.compare)
+		slices.SortFunc(slots, o.compare)
 	}
 	return len(o.keys) > 0
 }
+
+func (o *Order) compare(a, b slot) int { return o.Sending.Compare(a.receipt, b.receipt) }
 
 // Pass moves the scheduled events of a key behind the ordinary events that were sent before them.
 func (o *Order) Pass(events []Event) {
@@ -59,7 +81,7 @@ func (o *Order) Pass(events []Event) {
 			continue
 		}
 		slots := o.keys[*e.Key]
-		if next, _ := slices.BinarySearchFunc(slots, slot{sentAt: e.SentAt, position: e.Position}, slot.compare); next < len(slots) {
+		if next, _ := slices.BinarySearchFunc(slots, slot{receipt: e.Receipt()}, o.compare); next < len(slots) {
 			slots[next].after = max(slots[next].after, e.Position) // Settle passes it on to the later ones
 		}
 	}

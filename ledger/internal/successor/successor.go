@@ -9,6 +9,8 @@ import (
 	_ "embed"
 	"math"
 	"slices"
+
+	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
 
 //go:embed sql/page.sql
@@ -18,39 +20,37 @@ const pageSize = 1000
 
 // Event is a sent event with a key.
 type Event struct {
-	ID       string `json:"id"`
-	Key      string `json:"key"`
-	Shard    int16  `json:"shard"`
-	Position int64  `json:"position"`
-	SentAt   int64  `json:"sent_at"` // microseconds
+	ID    string `json:"id"`
+	Key   string `json:"key"`
+	Shard int16  `json:"shard"`
+	sending.Receipt
 }
 
 // Search serves one consumer of one topic. Its memory grows with the keys that it passes. It is not safe for concurrent use.
 type Search struct {
 	Topic string
+	Order sending.Order // of that topic
 	// Read runs a statement in the outbox's database, and decodes its JSON result.
 	Read func(ctx context.Context, into any, statement string, args ...any) error
 	// Has reports for each event whether the consumer has it.
 	Has func(ctx context.Context, ids []string) ([]bool, error)
 
-	readFrom map[int16]int64  // by shard, the lowest position that was read
-	newest   map[string]place // by key, the newest event that the consumer has
+	readFrom map[int16]int64            // by shard, the lowest position that was read
+	newest   map[string]sending.Receipt // by key, the newest event that the consumer has
 }
 
-type place struct{ position, sentAt int64 }
-
-// Overtaken reports whether the consumer has an event of e's key that was written later, and not sent earlier. The second condition
+// Overtaken reports whether the consumer has an event of e's key that was written later, and sent later. The second condition
 // matters if e was scheduled or quarantined.
 func (s *Search) Overtaken(ctx context.Context, e Event) (bool, error) {
 	if s.newest == nil {
-		s.readFrom, s.newest = map[int16]int64{}, map[string]place{}
+		s.readFrom, s.newest = map[int16]int64{}, map[string]sending.Receipt{}
 	}
 	if _, begun := s.readFrom[e.Shard]; !begun {
 		s.readFrom[e.Shard] = math.MaxInt64
 	}
 	for {
 		if newest, found := s.newest[e.Key]; found {
-			return newest.position > e.Position && newest.sentAt >= e.SentAt, nil
+			return newest.Position > e.Position && s.Order.Compare(e.Receipt, newest) < 0, nil
 		}
 		if s.readFrom[e.Shard] <= e.Position+1 {
 			return false, nil
@@ -94,7 +94,7 @@ func (s *Search) note(ctx context.Context, events []Event) error {
 	}
 	for i, e := range events {
 		if has[i] && !s.knows(e) {
-			s.newest[e.Key] = place{e.Position, e.SentAt}
+			s.newest[e.Key] = e.Receipt
 		}
 	}
 	return nil

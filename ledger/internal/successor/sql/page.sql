@@ -3,17 +3,22 @@
 -- One row: JSON {rows, lowest, events}; the events are those with a key that were sent to the topic.
 -- Indexes: outbox_shard_position_key, outbox_receipt_batch_pkey.
 with page as materialized (
-  select position, topic, partition_key, coalesce(metadata ->> 'event_id', event_id) as id
+  select position, topic, partition_key, created_at, deliver_at, coalesce(metadata ->> 'event_id', event_id) as id
     from {{schema}}.outbox
    where shard = $2::smallint and position > $3::bigint and position < $4::bigint
    order by position desc
    limit $5::integer
 ), sent as (
-  select p.position, p.id, p.partition_key as key, floor(extract(epoch from r.sent_at) * 1000000)::bigint as sent_at
+  select p.position, p.id, p.partition_key as key, floor(extract(epoch from r.sent_at) * 1000000)::bigint as sent_at,
+         r.partition, r."offset", p.deliver_at > p.created_at as scheduled,
+         floor(extract(epoch from least(greatest(p.created_at, p.deliver_at, 'epoch'), r.sent_at)) * 1000000)::bigint as due_at
     from page p
    cross join lateral (
-         select b.topic, b.sent_at from {{schema}}.outbox_receipt_batch b
-          where b.shard = $2::smallint and b.bucket = p.position >> 10 and p.position = any(b.positions) order by b.id limit 1) r
+         select b.topic, b.sent_at, nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset"
+           from {{schema}}.outbox_receipt_batch b
+          cross join lateral (select array_position(b.positions, p.position) as i) a
+          where b.shard = $2::smallint and b.bucket = p.position >> 10 and a.i is not null
+          order by b.id limit 1) r
    where coalesce(r.topic, p.topic) = $1::text and p.partition_key is not null and isfinite(r.sent_at)
 )
 select json_build_object('rows', count(*), 'lowest', min(position), 'events', (select json_agg(s order by position desc) from sent s))::text from page
