@@ -42,6 +42,8 @@ Start a relay first. Deploy code that writes to the outbox afterwards.
 With --plain-tables, does that for each table that subscribers read without a
 forwarder, and takes the topic from the table's name. It names each table that it
 skips. The exit code is 4 if it stops halfway, or if a skipped table may be plain.
+It changes nothing, and exits with 3, while a subscriber still reads such a table.
+If other services have tables in this database, name your own topics with --only.
 --key applies to all tables, and fixed:{topic} stands for each table's own topic.
 
 With --consumer, marks the records that its group has handled in the inbox, and
@@ -53,7 +55,8 @@ It changes nothing. The exit code is 3 if it finds a problem.`, (*job).verifyTab
 First stop the relays and all code that writes to the outbox directly.
 On PostgreSQL alone, it refuses until the consumers have finished all sent events.
 
-With --plain-tables, does that for each table that was imported as a plain one.
+With --plain-tables, does that for each table that was imported as a plain one,
+or only for the topics of --only.
 
 With --consumer, checks that the old consumer can continue without repeating or
 skipping an event, and deletes the inbox rows of the import. Stop the consumer first.`, (*job).rollBackTable, (*job).rollBackPlainTables, (*job).rollBackConsumer),
@@ -63,7 +66,7 @@ skipping an event, and deletes the inbox rows of the import. Stop the consumer f
 type flags struct {
 	table                    string
 	plainTables              bool
-	include                  []string
+	include, only            []string
 	rules                    rules
 	topics, poisonTopics     []string
 	consumer, group, handler string
@@ -96,6 +99,7 @@ func newStep(a *command.App, name, short, long string, ofTable, ofPlainTables, o
 	set := cmd.Flags()
 	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
 	set.BoolVar(&f.plainTables, "plain-tables", false, "all tables that subscribers read without a forwarder")
+	set.StringSliceVar(&f.only, "only", nil, "with --plain-tables, leave out the tables of all other topics")
 	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the topics of the table's events")
 	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
 	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: as imported, or the consumer's name)")
@@ -127,13 +131,13 @@ func newStep(a *command.App, name, short, long string, ofTable, ofPlainTables, o
 // check completes the flags and reports every mistake in them.
 func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	var errs []error
-	for _, list := range [][]string{f.topics, f.poisonTopics, f.include, f.rules.Keys} {
+	for _, list := range [][]string{f.topics, f.poisonTopics, f.include, f.only, f.rules.Keys} {
 		for i := range list {
 			list[i] = strings.TrimSpace(list[i])
 		}
 	}
 	f.topics, f.poisonTopics = union(f.topics), union(f.poisonTopics)
-	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.include, f.rules.topics()) {
+	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.include, f.only, f.rules.topics()) {
 		errs = append(errs, event.ValidateTopic(topic))
 	}
 	foreign, remedy := []string{"group", "handler", "poison-topic"}, "needs --consumer"
@@ -153,6 +157,9 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	if len(f.include) > 0 && !f.plainTables {
 		errs = append(errs, errors.New("--include needs --plain-tables"))
 	}
+	if cmd.Flags().Changed("only") {
+		errs = append(errs, f.checkOnly())
+	}
 	for _, name := range foreign {
 		if cmd.Flags().Changed(name) {
 			errs = append(errs, fmt.Errorf("--%s %s", name, remedy))
@@ -168,6 +175,21 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 		f.actor = command.Actor()
 	}
 	return errors.Join(append(errs, f.confirmation.Check(cmd, false, "changes rows"))...)
+}
+
+func (f *flags) checkOnly() error {
+	if !f.plainTables {
+		return errors.New("--only needs --plain-tables")
+	}
+	if len(f.only) == 0 { // an unset variable of a script must not select every table
+		return errors.New("--only is empty: name at least one topic")
+	}
+	for _, topic := range f.include {
+		if !slices.Contains(f.only, topic) {
+			return fmt.Errorf("--include %s: add that topic to --only too", topic)
+		}
+	}
+	return nil
 }
 
 func run(a *command.App, cmd *cobra.Command, f flags, do step) error {

@@ -19,10 +19,17 @@ func (j *job) importPlainTables(ctx context.Context) error {
 			j.report.notef("Table %s keeps the keys %q of its import. To change them, roll it back first.", s.quoted, s.rules.Keys)
 		}
 	}
+	subscribed, err := j.subscribedTables(ctx, tables)
+	if err != nil {
+		return err
+	}
+	for _, name := range subscribed {
+		j.report.problemf(stillRead, name)
+	}
 	if err := j.changeEach(ctx, tables, (*job).importTable); err != nil {
 		return err
 	}
-	remedies := j.report.noteSkipped(all, j.include)
+	remedies := j.noteSkipped(all)
 	if len(remedies) > 0 && len(j.report.Problems) == 0 && len(tables) > 0 && !j.confirmation.DryRun {
 		j.report.unfinished = "the plain tables are imported, but some skipped tables may be plain too"
 	}
@@ -34,6 +41,11 @@ func (j *job) rollBackPlainTables(ctx context.Context) error {
 	tables, err := j.importedPlainTables(ctx)
 	if err != nil {
 		return err
+	}
+	for _, topic := range j.only {
+		if !slices.ContainsFunc(tables, func(s source) bool { return s.rules.PlainTopic == topic }) {
+			return fmt.Errorf("%w: --only %s: no plain table was imported for that topic", command.ErrNotFound, topic)
+		}
 	}
 	if len(tables) == 0 {
 		return fmt.Errorf("%w: no plain table was ever imported: for a forwarder's table, use --table", command.ErrNotFound)
@@ -65,7 +77,10 @@ func (j *job) importedPlainTables(ctx context.Context) ([]source, error) {
 		if s.adopted() && s.home != j.config.Schema || !s.adopted() && last.Rules.PlainTopic == "" {
 			continue
 		}
-		switch s, err = j.complete(c, s, last.Rules); {
+		s, err = j.complete(c, s, last.Rules)
+		switch {
+		case s.rules.PlainTopic != "" && j.leavesOut(s.rules.PlainTopic):
+			j.report.skip(s, notInOnly)
 		case err != nil:
 			return nil, err
 		case s.rules.PlainTopic == "":

@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -24,7 +25,7 @@ type verdict int
 
 const (
 	plainTable   verdict = iota
-	otherTable           // belongs to a forwarder or to another outbox
+	otherTable           // belongs to a forwarder, to another outbox or to another service
 	idleTable            // has no reader that would move to Millrace
 	needsInclude         // may be plain, and the user can say so with --include
 	needsTable           // may be plain, but only --table can import it
@@ -81,14 +82,37 @@ func (j *job) chooseTables(ctx context.Context, c catalog) (all []choice, err er
 			return nil, fmt.Errorf("%w: --include %s: watermill-sql has no table %s here", command.ErrNotFound, topic, tablePrefix+topic)
 		}
 	}
+	var topics []string
 	for _, s := range c.messages {
+		imported, err := s.triggerRules()
+		if err != nil {
+			return nil, err
+		}
+		topic := cmp.Or(imported.PlainTopic, strings.TrimPrefix(s.name, tablePrefix))
+		topics = append(topics, topic)
+		if j.leavesOut(topic) { // before any read, because this role may have no rights on the table
+			all = append(all, choice{s, otherTable, notInOnly})
+			continue
+		}
 		chosen, err := j.choose(ctx, c, s)
 		if err != nil {
 			return nil, fmt.Errorf("examine table %s: %w", s.quoted, err)
 		}
 		all = append(all, chosen)
 	}
+	for _, topic := range j.only {
+		if !slices.Contains(topics, topic) {
+			return nil, fmt.Errorf("%w: --only %s: watermill-sql has no table for that topic here", command.ErrNotFound, topic)
+		}
+	}
 	return all, nil
+}
+
+// notInOnly is the reason for skipping a table that leavesOut reports.
+const notInOnly = "--only does not name its topic"
+
+func (f *flags) leavesOut(topic string) bool {
+	return len(f.only) > 0 && !slices.Contains(f.only, topic)
 }
 
 func (j *job) choose(ctx context.Context, c catalog, s source) (choice, error) {
@@ -184,13 +208,13 @@ func (c catalog) hasCustomOffsets() bool {
 }
 
 // noteSkipped names the skipped tables. It returns what the user must do about those that may be plain.
-func (r *report) noteSkipped(all []choice, included []string) (remedies []string) {
+func (j *job) noteSkipped(all []choice) (remedies []string) {
 	var topics []string
 	for _, c := range all {
 		if c.plain() {
 			continue
 		}
-		r.skip(c.source, c.reason)
+		j.report.skip(c.source, c.reason)
 		switch c.verdict {
 		case needsInclude:
 			topics = append(topics, c.rules.PlainTopic)
@@ -199,7 +223,7 @@ func (r *report) noteSkipped(all []choice, included []string) (remedies []string
 		}
 	}
 	if len(topics) > 0 {
-		remedies = append(remedies, "If your handlers read these topics, use --plain-tables --include "+strings.Join(union(included, topics), ",")+
+		remedies = append(remedies, "If your handlers read these topics, use "+j.selection()+" --include "+strings.Join(union(j.include, topics), ",")+
 			". Leave out a forwarder's topic, and import its table with --table and --topic.")
 	}
 	return remedies

@@ -34,7 +34,7 @@ func (j *job) planDatabase(ctx context.Context) error {
 		}
 	}
 	j.noteUnchecked(uncheckedOfImport)
-	return j.planChosen(ctx, rest)
+	return j.planImport(ctx, rest)
 }
 
 func (j *job) planPlainTables(ctx context.Context) error {
@@ -42,14 +42,30 @@ func (j *job) planPlainTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return j.planChosen(ctx, all)
+	return j.planImport(ctx, all)
 }
 
 func (j *job) verifyPlainTables(ctx context.Context) error {
-	if err := j.planPlainTables(ctx); err != nil {
+	all, err := j.findPlainTables(ctx)
+	if err != nil {
+		return err
+	}
+	if err := j.planChosen(ctx, all); err != nil {
 		return err
 	}
 	return j.verifyPlanned(ctx)
+}
+
+// planImport names running subscribers in notes and not as problems, because a team plans while its old code runs.
+func (j *job) planImport(ctx context.Context, all []choice) error {
+	subscribed, err := j.subscribedTables(ctx, plainSources(all))
+	if err != nil {
+		return err
+	}
+	for _, name := range subscribed {
+		j.report.notef(stillRead, name)
+	}
+	return j.planChosen(ctx, all)
 }
 
 func (j *job) planChosen(ctx context.Context, all []choice) error {
@@ -59,7 +75,7 @@ func (j *job) planChosen(ctx context.Context, all []choice) error {
 		return err
 	}
 	j.report.add(planned)
-	remedies := j.report.noteSkipped(all, j.include)
+	remedies := j.noteSkipped(all)
 	j.report.Problems = append(j.report.Problems, remedies...)
 	if slices.ContainsFunc(tables, func(s source) bool { return !s.fires }) {
 		j.report.notef("To import the plain tables, run this with the same settings: %s", j.importCommand())
@@ -67,8 +83,16 @@ func (j *job) planChosen(ctx context.Context, all []choice) error {
 	return nil
 }
 
+// selection returns the flags that choose this command's tables, for a command that it advises.
+func (j *job) selection() string {
+	if len(j.only) == 0 {
+		return "--plain-tables"
+	}
+	return "--plain-tables --only " + strings.Join(j.only, ",")
+}
+
 func (j *job) importCommand() string {
-	words := []string{"millrace adopt import --plain-tables"}
+	words := []string{"millrace adopt import", j.selection()}
 	if !j.onKafka() {
 		words = append(words, "--broker", j.config.Broker)
 	}

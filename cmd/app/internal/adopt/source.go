@@ -22,6 +22,8 @@ var (
 	tablesSQL string
 	//go:embed sql/holders.sql
 	holdersSQL string
+	//go:embed sql/may_read.sql
+	mayReadSQL string
 )
 
 // adoptedSQL also finds a disabled trigger.
@@ -74,6 +76,17 @@ type source struct {
 }
 
 func (s source) adopted() bool { return s.argument != "" }
+
+// triggerRules returns the rules of the table's import, or none if it is not adopted.
+func (s source) triggerRules() (r rules, err error) {
+	if !s.adopted() {
+		return r, nil
+	}
+	if err := json.Unmarshal([]byte(s.argument), &r); err != nil {
+		return r, fmt.Errorf("trigger millrace_adopt of table %s: %w", s.quoted, err)
+	}
+	return r, nil
+}
 
 // defaultOffsets returns the name that Watermill gives the offsets table, with its schema.
 func (s source) defaultOffsets() string {
@@ -135,9 +148,9 @@ var errNoOffsets = errors.New("if nobody reads it, as with a poison topic, leave
 func (j *job) complete(c catalog, s source, given rules) (source, error) {
 	s.rules = given
 	if s.adopted() {
-		s.rules = rules{}
-		if err := json.Unmarshal([]byte(s.argument), &s.rules); err != nil {
-			return s, fmt.Errorf("trigger millrace_adopt of table %s: %w", s.quoted, err)
+		var err error
+		if s.rules, err = s.triggerRules(); err != nil {
+			return s, err
 		}
 		if s.home != j.config.Schema {
 			return s, fmt.Errorf("%w: table %s was imported with --schema %s", command.ErrConflict, s.quoted, s.home)
@@ -158,6 +171,16 @@ func (j *job) complete(c catalog, s source, given rules) (source, error) {
 	}
 	s.rules.Offsets = offsets.quoted
 	return s, nil
+}
+
+// mayRead reports whether this role may read a table and its offsets. A refused read would put an error into the server's log.
+func mayRead(ctx context.Context, on postgres.Querier, s source) (readable bool, err error) {
+	tables := []string{s.quoted}
+	if s.kind == kindOffset && !s.lacksOffsets() {
+		tables = append(tables, s.rules.Offsets)
+	}
+	err = postgres.QueryRow(ctx, on, mayReadSQL, pq.Array(tables)).Scan(&readable)
+	return readable, err
 }
 
 // on fills in a statement about a table, which the statement calls m.

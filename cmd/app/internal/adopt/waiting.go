@@ -102,10 +102,8 @@ func (m *marking) readTablesIn(ctx context.Context, tx *sql.Tx, poison map[ident
 		} else if err != nil && !errors.Is(err, command.ErrConflict) { // a table of another schema's outbox can have such rows too
 			return err
 		}
-		var readable bool
-		const may = "select has_schema_privilege($1::text, 'usage') and has_table_privilege(c.oid, 'select') " +
-			"from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = $1::text and c.relname = $2::text"
-		if err := tx.QueryRowContext(ctx, may, s.schema, s.name).Scan(&readable); err != nil {
+		readable, err := mayRead(ctx, tx, s)
+		if err != nil {
 			return err
 		}
 		if !readable {
