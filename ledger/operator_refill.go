@@ -214,7 +214,7 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // from its start: each event still takes effect once. RefillReport.DeletedBefore and Unread say whether a part of the past is missing.
 //
 // If ctx ends, Refill stops cleanly with the context's error, and the next call continues. Two refills of one consumer and topic
-// may run at once, but one may release keys that the other blocks. Refill needs about 150 bytes of memory for each event of the
+// may run at once, but one may release keys that the other blocks. Refill needs about 170 bytes of memory for each event of the
 // outbox and each scheduled event. Of the archive it holds one file at a time.
 //
 // Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if outbox and archive

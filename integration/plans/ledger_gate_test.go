@@ -79,3 +79,42 @@ func TestReconciliationAfterALossReadsEachFindingAFewTimes(t *testing.T) {
 	require.Empty(t, testkit.Column[string](t, db, `select relname || ' ' || read
 		from (select relname, idx_tup_fetch + seq_tup_read as read from pg_stat_user_tables) t where read > $1`, 300*lost))
 }
+
+// A repair and a refill look up the row and the receipt of each event, while the statistics know only empty tables.
+func TestOrderingLostEventsReadsEachAFewTimes(t *testing.T) {
+	t.Parallel()
+	const events = 1500
+	db, dsn := testkit.MigratedDatabase(t)
+	topic := testkit.Topic(t, 1)
+	testkit.AlterTopic(t, testkit.Kafka(t), topic, "cleanup.policy", "compact")
+	testkit.Produce(t, &kgo.Record{Topic: topic, Key: []byte("another")})
+	testkit.Exec(t, db, `alter table millrace.outbox set (autovacuum_enabled = off);
+		alter table millrace.outbox_receipt_batch set (autovacuum_enabled = off); analyze`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
+		select n::text, $1, (n % 500)::text, '' from generate_series(1, $2::int) n`, topic, events)
+	// The last third lies past the topic's end, so it is missing. The other events count as compacted.
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array_agg(position), array_agg(0), array_agg(position / 1001), array_agg(1), 1 from millrace.outbox group by 1, 2`)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash)
+		select 'billing', event_id, 'done', topic, '' from millrace.outbox where position > 1000`)
+
+	own := testkit.Open(t, "postgres", dsn+"&application_name=ledger")
+	l, err := ledger.New(own, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	require.NoError(t, err)
+	report, err := l.Run(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 1000, report.States[ledger.StateCompacted])
+	repair, err := l.PlanRepair(t.Context(), ledger.RepairRequest{})
+	require.NoError(t, err)
+	require.EqualValues(t, 500, repair.Found)
+	refill, err := l.PlanRefill(t.Context(), ledger.RefillRequest{Consumer: "billing", Topic: topic})
+	require.NoError(t, err)
+	require.EqualValues(t, 1000, refill.Found)
+	require.NoError(t, own.Close()) // a session reports its counts when it ends
+
+	testkit.AwaitQuery(t, db, true, time.Minute, 20*time.Millisecond, `select idx_scan + seq_scan >= $1 and not exists (
+		select from pg_stat_activity where datname = current_database() and application_name = 'ledger')
+		from pg_stat_user_tables where relname = 'outbox_receipt_batch'`, events)
+	require.Empty(t, testkit.Column[string](t, db, `select relname || ' ' || read
+		from (select relname, idx_tup_fetch + seq_tup_read as read from pg_stat_user_tables) t where relname like 'outbox%' and read > $1`, 30*events))
+}
