@@ -68,10 +68,13 @@ var (
 	grantsAbsentSQL string
 	//go:embed sql/grants_adopt.sql
 	grantsAdoptSQL string
+	//go:embed sql/grants_schema.sql
+	grantsSchemaSQL string
 )
 
 // Grants returns statements that give each role the rights of its purposes, whatever the default privileges were. They revoke its other
 // rights on these tables and functions. PUBLIC loses its rights on the tables, and on the functions that only some purposes may call.
+// The roles lose the right to create objects in the schema, unless the schema is public or has other tables than Millrace's.
 // Run them in one transaction, as the owner of the tables. You can run them again.
 func Grants(config Config, roles Roles) (string, error) {
 	if err := errors.Join(config.Validate(), roles.Validate()); err != nil {
@@ -96,11 +99,12 @@ func grants(config Config, roles Roles, absent []string) string {
 	}
 	revoke("public", privateFunctions)
 	b.WriteString(strings.ReplaceAll(grantsAdoptSQL, "{{schema}}", config.quotedSchema()))
+	b.WriteString(revokeOnSchema(config, roles))
 	for _, role := range roles.names() {
 		quoted := postgres.Quote(role)
 		b.WriteByte('\n')
 		revoke(quoted, functions)
-		fmt.Fprintf(&b, "revoke all on schema %s from %s;\ngrant usage on schema %[1]s to %[2]s;\n", config.quotedSchema(), quoted)
+		fmt.Fprintf(&b, "grant usage on schema %s to %s;\n", config.quotedSchema(), quoted)
 	}
 	for _, purpose := range allPurposes() {
 		for _, role := range roles[purpose] {
@@ -118,6 +122,24 @@ func grants(config Config, roles Roles, absent []string) string {
 		}
 	}
 	return b.String()
+}
+
+// revokeOnSchema returns the SQL that takes the roles' rights on the schema, unless Millrace shares the schema with the user.
+func revokeOnSchema(config Config, roles Roles) string {
+	if config.Schema == "public" {
+		return ""
+	}
+	var quoted []string
+	for _, role := range roles.names() {
+		quoted = append(quoted, postgres.Quote(role))
+	}
+	list := strings.Join(quoted, ", ")
+	quote := "$$"
+	for strings.Contains(list, quote) { // a role's name must not end the block
+		quote = "$_" + quote[1:]
+	}
+	return strings.NewReplacer("{{schema}}", config.quotedSchema(), "{{tables}}", strings.Join(tables, ","), "{{roles}}", list,
+		"{{quote}}", quote).Replace(grantsSchemaSQL)
 }
 
 // qualified lists objects with their schema. The names are constants of this package and need no quoting.

@@ -27,7 +27,7 @@ const (
 // Config says where the tables go. The zero value is ready to use.
 type Config struct {
 	// Schema holds all tables and is created if it is missing. The default is DefaultSchema. Use lower-case letters, digits and
-	// underscores, at most 63 bytes, so PostgreSQL keeps the name as it is.
+	// underscores, at most 63 bytes, so PostgreSQL keeps the name as it is. Keep your own tables in another schema.
 	Schema string
 
 	// Shards is the number of outbox shards, 1 to MaxShards. The default is DefaultShards. Relays divide the shards among
@@ -38,8 +38,8 @@ type Config struct {
 	// order of each key. See docs/guides/versions-and-order.md for the exceptions.
 	Shards int
 
-	// Logger gets a message when a migration waits for a table, when Up puts rows back, when an index is invalid, and when the
-	// database's encoding is not UTF8. It may be nil.
+	// Logger gets a message when a migration waits for a table, when Up puts rows back, when an index is invalid, when a
+	// migration leaves the objects with several owners, and when the database's encoding is not UTF8. It may be nil.
 	Logger watermill.LoggerAdapter
 }
 
@@ -87,8 +87,10 @@ var (
 // again, as long as ctx allows. It takes the consumers' tables before all others, and that wait grows to 5 s, so that running
 // handlers can end.
 //
-// Up fails if you have built the index of a pending migration yourself, and that index is invalid. It can return
-// ErrShardCount and ErrServerVersion.
+// If a superuser or a member of the tables' owner calls Up, the added objects belong to that owner, and get its default privileges.
+//
+// Up fails before it creates anything if the schema has other objects with the names that it needs. It also fails if you have built
+// the index of a pending migration yourself, and that index is invalid. It can return ErrShardCount and ErrServerVersion.
 func Up(ctx context.Context, db *sql.DB, config Config) error {
 	if err := up(ctx, db, config); err != nil {
 		return fmt.Errorf("migrations: up: %w", err)
@@ -101,6 +103,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 	if err != nil {
 		return err
 	}
+	migrated := false
 	for done := false; !done; {
 		err := m.step(ctx, func(tx *sql.Tx, p *patience) error {
 			f, err := m.inspect(ctx, tx)
@@ -117,13 +120,23 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 			if done = version >= int64(len(m.scripts)); done {
 				return m.restoreRows(ctx, tx, f)
 			}
+			if !migrated {
+				if err := m.execute(ctx, tx, m.requireFreeNames(int(version))); err != nil {
+					return err
+				}
+			}
 			return m.apply(ctx, tx, m.scripts[version], p)
 		})
 		if err != nil {
 			return err
 		}
+		migrated = migrated || !done
 	}
-	return errors.Join(m.warnOfEncoding(ctx), m.warnOfIndexes(ctx))
+	err = errors.Join(m.warnOfEncoding(ctx), m.warnOfIndexes(ctx))
+	if migrated {
+		err = errors.Join(err, m.warnOfOwners(ctx))
+	}
+	return err
 }
 
 // Down undoes the newest applied migration and does nothing when none is applied. It drops the tables of that migration
@@ -187,9 +200,7 @@ func status(ctx context.Context, db *sql.DB, config Config) ([]Migration, error)
 		migrations[i] = Migration{Version: s.version, Name: s.name}
 	}
 	return migrations, readOnly.Run(ctx, m.db, func(tx *sql.Tx) error {
-		var exists bool
-		table := m.config.qualified("schema_version")
-		if err := tx.QueryRowContext(ctx, "select to_regclass($1) is not null", table).Scan(&exists); err != nil || !exists {
+		if f, err := m.inspect(ctx, tx); err != nil || !f.versions {
 			return err
 		}
 		return postgres.Each(ctx, tx, m.config.substitute(statusSQL), []any{len(migrations)}, func(scan postgres.Scan) error {

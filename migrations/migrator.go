@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/database/objects"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
@@ -43,6 +44,7 @@ type migrator struct {
 	config  Config
 	shards  int // as the caller gave it; 0 accepts any number
 	scripts []script
+	created *objects.Names // read it with names
 }
 
 func newMigrator(db *sql.DB, config Config) (*migrator, error) {
@@ -119,7 +121,8 @@ func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script, p *patience)
 	if err != nil {
 		return err
 	}
-	statements := []string{requireValidIndexes(s.up), p.lock(s.up), s.up, fmt.Sprintf(versionComment, s.version)}
+	note, handOver := m.names().KeepOwner()
+	statements := []string{requireValidIndexes(s.up), note, p.lock(s.up), s.up, handOver, fmt.Sprintf(versionComment, s.version)}
 	if drop != "" {
 		statements = append(statements, s.putBack, drop)
 	}
@@ -135,7 +138,8 @@ func (m *migrator) undo(ctx context.Context, tx *sql.Tx, s script, p *patience) 
 	if err != nil {
 		return err
 	}
-	if err := m.execute(ctx, tx, p.lock(s.down), drop, s.keep, s.down, fmt.Sprintf(versionComment, s.version-1)); err != nil {
+	note, handOver := m.names().KeepOwner()
+	if err := m.execute(ctx, tx, note, p.lock(s.down), drop, s.keep, s.down, handOver, fmt.Sprintf(versionComment, s.version-1)); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
 	return m.execute(ctx, tx, fmt.Sprintf(deleteVersion, s.version))

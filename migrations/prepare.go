@@ -33,9 +33,13 @@ type found struct {
 	shards                   int // 0 = unknown
 }
 
+// inspect fails if the version table belongs to another tool.
 func (m *migrator) inspect(ctx context.Context, tx *sql.Tx) (found, error) {
 	var f found
 	err := tx.QueryRowContext(ctx, prepareSQL, m.config.Schema).Scan(&f.serverVersion, &f.schema, &f.versions, &f.outbox, &f.shards)
+	if err == nil && f.versions && !f.outbox {
+		err = m.execute(ctx, tx, ownVersionTableSQL)
+	}
 	return f, err
 }
 

@@ -18,10 +18,8 @@ func SQL(config Config) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("migrations: sql: %w", err)
 	}
-	var b strings.Builder
-	b.WriteString("-- Run once, in one transaction.\n\n" + emptyDatabaseSQL)
-	writeSteps(&b, m.scripts)
-	return m.config.substitute(bareLock.ReplaceAllString(b.String(), "do $$$$ begin $0 end $$$$;")), nil
+	text := "-- Run once, in one transaction.\n\n" + ownVersionTableSQL + m.after(0)
+	return m.config.substitute(bareLock.ReplaceAllString(text, "do $$$$ begin $0 end $$$$;")), nil
 }
 
 // bareLock matches a statement that fails outside a transaction. In a DO block it works either way, so a script that is piped into
@@ -36,7 +34,8 @@ var scriptSQL string
 //
 // The script is one transaction. It does nothing if the database has all its migrations. Otherwise it fails unless the database has
 // exactly that version. It waits up to 5 s for each table of the consumers, and then at most 200 ms for each other table. Unlike Up,
-// it does not try again, and keeps each lock until its last migration has ended. It has no part that undoes it.
+// it does not try again, and keeps each lock until its last migration has ended. It has no part that undoes it. Like Up, it
+// gives the added objects to the owner of the tables.
 func SQLFrom(config Config, version int) (string, error) {
 	m, err := newMigrator(nil, config)
 	switch {
@@ -52,7 +51,7 @@ func SQLFrom(config Config, version int) (string, error) {
 	b.WriteString(strings.TrimSpace(limitsSQL) + ";\n\n")
 	lock := strings.ReplaceAll(lockKey, "$1", "'"+m.config.Schema+"'") // Validate allows no quote in the name
 	b.WriteString(strings.NewReplacer("{{from}}", strconv.Itoa(version), "{{to}}", strconv.Itoa(len(m.scripts)), "{{lock}}", lock,
-		"{{migrations}}", m.after(version)).Replace(scriptSQL))
+		"{{own version table}}", ownVersionTableSQL, "{{migrations}}", m.after(version)).Replace(scriptSQL))
 	b.WriteString("-- +goose StatementEnd\n")
 	return m.config.substitute(b.String()), nil
 }
@@ -63,13 +62,23 @@ func (m *migrator) after(version int) string {
 	writeSteps(&b, m.scripts[version:])
 	steps := b.String()
 	if version == 0 {
-		return emptyDatabaseSQL + steps
+		return m.requireFreeNames(0) + createSchemaSQL + "\n" + versionTableSQL + steps
 	}
-	return requireValidIndexes(steps) + locksOf(steps).take(consumersTimeout) + steps
+	note, handOver := m.names().KeepOwner()
+	return m.requireFreeNames(version) + requireValidIndexes(steps) + note + locksOf(steps).take(consumersTimeout) + steps + handOver
 }
 
-// emptyDatabaseSQL comes before the first migration.
-var emptyDatabaseSQL = "create schema if not exists {{schema}};\n\n" + versionTableSQL
+//go:embed sql/create_schema.sql
+var createSchemaSQL string
+
+// upStatements joins the statements that apply the scripts.
+func upStatements(scripts []script) string {
+	var b strings.Builder
+	for _, s := range scripts {
+		b.WriteString(s.up + "\n")
+	}
+	return b.String()
+}
 
 // writeSteps writes at least one migration, and the entries in the version table.
 func writeSteps(b *strings.Builder, scripts []script) {

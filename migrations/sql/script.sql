@@ -6,6 +6,7 @@ begin
     kept    text;
   begin
     perform pg_advisory_xact_lock({{lock}});
+{{own version table}}
     if to_regclass('{{schema}}.schema_version') is not null then
       select coalesce(max(version_id), 0) into version from {{schema}}.schema_version;
     end if;

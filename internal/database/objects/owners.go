@@ -1,0 +1,62 @@
+package objects
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/note.sql
+	noteSQL string
+	//go:embed sql/hand_over.sql
+	handOverSQL string
+	//go:embed sql/strays.sql
+	straysSQL string
+)
+
+// KeepOwner returns the SQL to run before and after statements that create objects, in the same transaction. It gives the added
+// objects to the owner. Both texts have the placeholder {{schema}}.
+//
+// The statements themselves run as the connected role. SET ROLE would make them fail wherever the owner has fewer rights.
+func (n Names) KeepOwner() (before, after string) {
+	return n.fill(noteSQL), n.fill(handOverSQL)
+}
+
+// Stray is an object that does not belong to the owner of the outbox.
+type Stray struct {
+	Name      string // without its schema and arguments
+	Role      string // its present owner, quoted if necessary
+	Owner     string // the owner of the outbox, quoted if necessary
+	Statement string // gives it to Owner
+	Breaks    string // a view or function that uses it with the rights of a role that has none; may be empty
+}
+
+// Strays lists the strays of a schema, in the order in which their statements must run.
+func (n Names) Strays(ctx context.Context, db *sql.DB, schema string) ([]Stray, error) {
+	columns := func(s *Stray) []any { return []any{&s.Name, &s.Role, &s.Owner, &s.Statement, &s.Breaks} }
+	return postgres.Collect(ctx, db, columns, postgres.Statement(n.fill(straysSQL), schema))
+}
+
+// Describe names the owners of at least one stray in a line, which ends with the statements that mend them.
+func Describe(strays []Stray) string {
+	const mostNames = 5
+	var names, roles, statements []string
+	for _, s := range strays {
+		names = append(names, s.Name)
+		roles = append(roles, s.Role)
+		statements = append(statements, s.Statement)
+	}
+	slices.Sort(roles)
+	listed := strings.Join(names[:min(len(names), mostNames)], ", ")
+	if len(names) > mostNames {
+		listed += fmt.Sprintf(" and %d more", len(names)-mostNames)
+	}
+	return fmt.Sprintf("%s owns the outbox, but %s owns %s. As a superuser or a member of these roles, run: %s",
+		strays[0].Owner, strings.Join(slices.Compact(roles), " or "), listed, strings.Join(statements, " "))
+}
