@@ -19,8 +19,6 @@ import (
 )
 
 var (
-	//go:embed sql/function_write.sql
-	functionWriteSQL string
 	//go:embed sql/copy.sql
 	copySQL string
 	//go:embed sql/take.sql
@@ -89,10 +87,11 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 	var locked time.Time
 	err := j.inChange(ctx, s, func(tx *sql.Tx) error {
 		j.app.Progress().Doing("copying pending rows")
-		for _, statement := range []string{functionReadSQL, functionWriteSQL, copiedTableSQL} {
-			if _, err := tx.ExecContext(ctx, j.sql(statement)); err != nil {
-				return err
-			}
+		if err := j.createFunctions(ctx, tx); err != nil {
+			return err
+		}
+		if _, err := tx.ExecContext(ctx, j.sql(copiedTableSQL)); err != nil {
+			return err
 		}
 		if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
 			return err
