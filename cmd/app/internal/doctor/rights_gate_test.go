@@ -47,7 +47,7 @@ func TestTheOwnerIsWarnedOf(t *testing.T) {
 	role := p.role(doctor.ForRelay)
 	before := p.examine()
 	p.execute("alter table millrace.outbox owner to " + role)
-	p.becomes(before, map[string]doctor.Status{"rights.role": doctor.Warning})
+	p.becomes(before, map[string]doctor.Status{"rights.role": doctor.Warning, "schema.owners": doctor.Failed})
 }
 
 func TestAConsumerThatCannotPublishRecordsIsWarned(t *testing.T) {

@@ -186,7 +186,7 @@ func (s subject) applies(on Services) bool {
 }
 
 var subjects = []subject{
-	reachable, kafkaReachable, server, role, schema, sequence, rights, databaseClock, machineClock, pooler, connections, wakeUp, horizon, prepared, slots,
+	reachable, kafkaReachable, server, role, schema, owners, sequence, rights, databaseClock, machineClock, pooler, connections, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
 	overdueSeries, longestWait, deadLetters, unknownCalls, oldForwarder, retentionWindow, upkeepPace, tables,
 	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders, unconsumedTopics,

@@ -1,0 +1,47 @@
+//go:build gate
+
+package doctor_test
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
+)
+
+func TestMixedOwnersAreNamedAndFailOnlyIfTheyBreakSomething(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.Database(t)
+	owner := testkit.Role(t, dsn)
+	testkit.Exec(t, db, "create schema millrace authorization "+owner)
+	require.NoError(t, migrations.Up(t.Context(), testkit.Open(t, "postgres", testkit.Login(t, dsn, owner, testkit.RolePassword)), migrations.Config{}))
+	p := newPatientOn(t, db, dsn)
+	p.reopen(func(u *url.URL) { u.User = url.UserPassword(owner, testkit.RolePassword) })
+	p.execute(`create table millrace.invoice (); create function millrace.broker(int) returns int language sql as 'select 1'`)
+	require.Equal(t, doctor.OK, p.examine()["schema.owners"].Status, "the team's objects may have any owner")
+
+	mend := func(object string, want doctor.Status, says string) {
+		t.Helper()
+		p.execute("alter " + object + " owner to current_user")
+		check := p.examine()["schema.owners"]
+		require.Equal(t, want, check.Status, check.Detail)
+		require.Contains(t, check.Detail, says)
+		_, statements, _ := strings.Cut(check.Detail, "run: ")
+		p.execute(statements)
+		require.Equal(t, doctor.OK, p.examine()["schema.owners"].Status)
+	}
+	mend("table millrace.outbox_copy", doctor.Failed, "this role lacks")
+	mend("table millrace.ledger_tally", doctor.Failed, "owns ledger_tally. ") // its sequence follows it
+	mend("function millrace.anchor", doctor.Warning, "owns anchor")
+
+	testkit.As(t, dsn, migrations.Purposes...)
+	mend("table millrace.outbox_copy", doctor.Warning, "owns outbox_copy") // the service has a role with grants
+	p.role(doctor.ForRelay)
+	mend("function millrace.mark_purged", doctor.Failed, "note_purged may not use mark_purged")
+	mend("table millrace.inbox_call", doctor.Failed, "external_unknown may not use inbox_call")
+}
