@@ -100,6 +100,12 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	return all, errors.Join(errs...)
 }
 
+// ConsumerNames returns the names of the consumers that the database knows, except those that an operator has forgotten.
+func ConsumerNames(ctx context.Context, db *sql.DB, schema string) ([]string, error) {
+	known, err := knownConsumers(ctx, db, schema)
+	return distinct(known, func(c Consumer) string { return c.Name }), err
+}
+
 func knownConsumers(ctx context.Context, db *sql.DB, schema string) ([]Consumer, error) {
 	known, err := postgres.Collect(ctx, db, func(c *Consumer) []any { return []any{&c.Name, &c.Topic, &c.Paused, &c.StoresOffsets} },
 		postgres.Statement(consumersSQL, schema))

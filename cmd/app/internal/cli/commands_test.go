@@ -55,3 +55,19 @@ func TestHelpGroupsTheCommandsAsTheirPageDoes(t *testing.T) {
 		}
 	}
 }
+
+func TestALongHelpGroupsItsFlags(t *testing.T) {
+	t.Parallel()
+	help := run(t, command(t, millrace, nil, "dlq", "replay", "--help")).stdout
+	for heading, flag := range map[string]string{
+		"Flags": "rate", "Filters": "tenant", "Preview and audit": "dry-run", "Connection": "database-url", "Output": "json",
+	} {
+		require.Regexp(t, "\n"+heading+":\n( .*\n)* +--"+flag+" ", help)
+	}
+	for line := range strings.Lines(run(t, command(t, millrace, nil, "__complete", "dlq", "replay", "--")).stdout) {
+		if flag, _, ok := strings.Cut(line, "\t"); ok {
+			require.Len(t, regexp.MustCompile("(?m)^  (-., |    )"+flag+" ").FindAllString(help, -1), 1, flag)
+		}
+	}
+	require.NotContains(t, run(t, command(t, millrace, nil, "dlq", "show", "--help")).stdout, "Connection:", "a short list stays whole")
+}

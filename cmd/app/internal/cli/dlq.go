@@ -163,7 +163,7 @@ func customerFlags(cmd *cobra.Command, tenant, key, eventType *string) {
 
 // defineState adds --state, for commands that also show events other than dead letters.
 func (f *deadLetterFlags) defineState(cmd *cobra.Command, initial string) {
-	cmd.Flags().StringVar(&f.filter.State, "state", initial, "dead, parked (to be attempted again), blocked (behind a parked one) or waiting (both)")
+	cmd.Flags().StringVar(&f.filter.State, "state", initial, "only this state: dead, parked (to be attempted again), blocked (behind a parked one) or waiting (both)")
 }
 
 // picked reports whether a flag narrows the selection. --consumer counts only if no events are named.

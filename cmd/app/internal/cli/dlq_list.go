@@ -214,31 +214,48 @@ type dlqShowReport struct {
 	command.PayloadJSON
 }
 
+const shortIDHelp = `
+
+A unique start of a UUID is enough, with at least eight characters.
+
+Exit codes: 5 the id matches no event or is the start of several ids.`
+
 func newDLQShow(a *app) *cobra.Command {
 	var consumer string
 	cmd := &cobra.Command{
 		Use:   "show EVENT_ID",
 		Short: "Show one event with its errors, calls and payload",
+		Long:  "Shows one event of a consumer's inbox, with its errors, calls and payload." + shortIDHelp,
 		Args:  command.ExactArgs(1),
 		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) error {
-			name, err := d.consumer(ctx, consumer, args[0])
-			if err != nil {
+			return a.ShowEvent(ctx, command.IDs{DB: d.db, Schema: d.config.Schema}, args[0], func(id string) error {
+				err := d.showEvent(ctx, consumer, id)
+				if id != args[0] { // a.dlq explains only the id as it was typed
+					return d.explainStuck(ctx, err, []string{id})
+				}
 				return err
-			}
-			letter, err := d.store.Show(ctx, name, args[0])
-			if err != nil {
-				return err
-			}
-			report := newDLQShowReport(letter)
-			if report.Calls, err = calls.OfEvent(ctx, d.db, d.config.Schema, name, args[0]); err != nil {
-				return err
-			}
-			return a.Document(report, report.show)
+			})
 		}),
 	}
 	cmd.Flags().StringVar(&consumer, "consumer", "", eventConsumerUsage)
 	storeFlags(cmd)
 	return cmd
+}
+
+func (d deadLetters) showEvent(ctx context.Context, consumer, id string) error {
+	name, err := d.consumer(ctx, consumer, id)
+	if err != nil {
+		return err
+	}
+	letter, err := d.store.Show(ctx, name, id)
+	if err != nil {
+		return err
+	}
+	report := newDLQShowReport(letter)
+	if report.Calls, err = calls.OfEvent(ctx, d.db, d.config.Schema, name, id); err != nil {
+		return err
+	}
+	return d.app.Document(report, report.show)
 }
 
 func newDLQShowReport(d inbox.DeadLetter) dlqShowReport {

@@ -86,6 +86,10 @@ another process runs the replay.`,
 		if slices.ContainsFunc(plan.Parts, func(p inbox.ReplayPart) bool { return p.State == inbox.StateParked }) {
 			a.Say(useRetry)
 		}
+		unknown := slices.ContainsFunc(plan.Parts, func(p inbox.ReplayPart) bool { return p.Refusal == inbox.RefusedUnknown })
+		if unknown && len(r.request.Events) > 1 { // the command can succeed for the others
+			d.warn(a.WholeIDRequests(ctx, command.IDs{DB: d.db, Schema: d.config.Schema}))
+		}
 		d.warn(inspection.ReplayWarnings(ctx, d.db, d.config.Schema, plan))
 		if err := r.warnOfCalls(ctx, a, d); err != nil {
 			return err

@@ -36,6 +36,9 @@ func (d deadLetters) named(ctx context.Context, a *app, cmd *cobra.Command, cons
 			return nil, command.Usage(fmt.Errorf("standard input: %w", err))
 		}
 	}
+	for _, ref := range refs {
+		a.Changes = append(a.Changes, ref.EventID)
+	}
 	for n, ref := range refs {
 		switch {
 		case ref.Consumer == "":

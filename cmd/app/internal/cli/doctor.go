@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
 type doctorReport struct {
@@ -23,10 +24,13 @@ type doctorReport struct {
 	Failed   int            `json:"failed"`
 	Skipped  int            `json:"skipped"`
 	Checks   []doctor.Check `json:"checks"`
+
+	total int // Checks may have only the problems
 }
 
 func newDoctor(a *app) *cobra.Command {
 	var examined doctor.Config
+	var onlyProblems bool
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check the installation and say what to fix",
@@ -37,7 +41,7 @@ It checks the topics of the newest events, and those that you name with --topic.
 connection, the format, the rights and the clock.
 
 A check fails if events cannot be sent: for example, a topic is unavailable, an event is quarantined, or events wait and
-no relay is running. A warning is advice.
+no relay is running. A warning is advice. These problems stand last, and --problems prints only them.
 
 Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreachable (the other checks still run).`,
 		Args: command.NoArgs,
@@ -51,7 +55,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 				return err
 			}
 			defer func() { err = errors.Join(err, s.Close()) }()
-			return a.doctor(cmd.Context(), c, examined)
+			return a.doctor(cmd.Context(), c, examined, onlyProblems)
 		}),
 	}
 	flags := cmd.Flags()
@@ -59,6 +63,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 	flags.StringSliceVar(&examined.For, "for", []string{doctor.ForRelay}, "purposes of the database role: "+strings.Join(doctor.Purposes, ", "))
 	flags.DurationVar(&examined.LongTransaction, "long-transaction", 0, "warn of transactions older than this (default 5m)")
 	flags.DurationVar(&examined.Timeout, "timeout", 0, "time limit for each check (default 5s)")
+	flags.BoolVar(&onlyProblems, "problems", false, "print only warnings and failed checks, also in JSON")
 	command.OutputFlags(cmd)
 	command.DatabaseFlags(cmd)
 	command.KafkaFlags(cmd, "embedded")
@@ -66,7 +71,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 	return cmd
 }
 
-func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Config) error {
+func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Config, onlyProblems bool) error {
 	if c.Broker == config.PostgresBroker && len(examined.Topics) > 0 {
 		return command.Usage(errors.New("--topic has nothing to check: PostgreSQL is the broker, and takes any topic"))
 	}
@@ -102,6 +107,9 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 		return context.Cause(ctx)
 	}
 	report := newDoctorReport(checks)
+	if onlyProblems {
+		report.Checks = slices.DeleteFunc(slices.Clone(checks), func(c doctor.Check) bool { return !isProblem(c) })
+	}
 	err = a.Document(report, report.show)
 	unreached := errors.Join(reached.DatabaseError, reached.KafkaError)
 	switch {
@@ -114,7 +122,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 }
 
 func newDoctorReport(checks []doctor.Check) doctorReport {
-	r := doctorReport{Checks: checks}
+	r := doctorReport{Checks: checks, total: len(checks)}
 	for _, c := range checks {
 		switch c.Status {
 		case doctor.Warning:
@@ -130,16 +138,27 @@ func newDoctorReport(checks []doctor.Check) doctorReport {
 	return r
 }
 
+func isProblem(c doctor.Check) bool { return c.Status == doctor.Warning || c.Status == doctor.Failed }
+
+// show puts the problems last, where a terminal still shows them.
 func (r doctorReport) show(t table.Writer) {
 	colours := map[doctor.Status]text.Color{doctor.OK: text.FgGreen, doctor.Warning: text.FgYellow, doctor.Failed: text.FgRed, doctor.Skipped: text.Faint}
 	t.AppendHeader(table.Row{"check", "status", "detail"})
-	for _, c := range withoutRepeatedSkips(r.Checks) {
+	order := []doctor.Status{doctor.OK, doctor.Skipped, doctor.Warning, doctor.Failed}
+	rows := withoutRepeatedSkips(r.Checks)
+	slices.SortStableFunc(rows, func(a, b doctor.Check) int { return slices.Index(order, a.Status) - slices.Index(order, b.Status) })
+	firstProblem := slices.IndexFunc(rows, isProblem)
+	for n, c := range rows {
+		if n > 0 && n == firstProblem {
+			t.AppendSeparator()
+		}
 		t.AppendRow(table.Row{c.Name, command.Paint(colours[c.Status], c.Status), c.Detail})
 		if c.Status == doctor.Failed {
 			t.SetCaption("%s failed: %s", c.Name, remedyApart(c.Detail))
 		}
 	}
-	t.AppendFooter(table.Row{"", "", fmt.Sprintf("%d checks, warnings: %d, failed: %d, skipped: %d", len(r.Checks), r.Warnings, r.Failed, r.Skipped)})
+	problems := prose.Count(r.Warnings+r.Failed, "problem")
+	t.AppendFooter(table.Row{problems, "", fmt.Sprintf("%d checks, warnings: %d, failed: %d, skipped: %d", r.total, r.Warnings, r.Failed, r.Skipped)})
 }
 
 // withoutRepeatedSkips puts one row in place of the checks that were skipped for the same reason, if there are many. An unreachable

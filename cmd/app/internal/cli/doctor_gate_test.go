@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -89,6 +90,27 @@ func TestDoctorExitsWithThreeWhenACheckFailed(t *testing.T) {
 	require.Equal(t, 1, document.Failed)
 	require.Contains(t, failed.stderr, "failed: 1 of")
 	do(3, []string{"MILLRACE_SCHEMA=other"}) // not migrated
+}
+
+func TestDoctorPrintsProblemsLastOrAlone(t *testing.T) {
+	t.Parallel()
+	_, topic, do := doctorFixture(t)
+	args := []string{"--topic", "absent.topic", "--topic", topic}
+	statuses := func(table string) (column string) {
+		for _, row := range regexp.MustCompile(`(?m)^ \S+ +(ok|skipped|warning|failed) `).FindAllStringSubmatch(table, -1) {
+			column += row[1] + " "
+		}
+		return column
+	}
+	table := do(3, nil, args...).stdout
+	require.Regexp(t, "^(ok )+(skipped )*(warning )+failed $", statuses(table))
+	require.Regexp(t, fmt.Sprintf(`\n %d problems +\d\d+ checks`, strings.Count(statuses(table), "warning")+1), table)
+	require.Regexp(t, "^(warning )+failed $", statuses(do(3, nil, append(args, "--problems")...).stdout))
+
+	var document doctorDocument
+	do(0, nil, "--topic", topic, "--problems", "--json").document(t, &document)
+	require.Len(t, document.Checks, document.Warnings)
+	require.Equal(t, "warning", document.status("topic.replication:"+topic))
 }
 
 func TestDoctorExitsWithSevenWhenAServiceIsAwayAndChecksTheOther(t *testing.T) {

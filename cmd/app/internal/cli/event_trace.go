@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/spf13/cobra"
 
@@ -86,28 +85,25 @@ func (t tracer) trace(ctx context.Context, id string) (traceReport, error) {
 	if err != nil || len(r.Steps) > 0 {
 		return r, err
 	}
-	starting := inspection.Search{DB: t.db, Schema: t.config.Schema}.Starting
+	ids := command.IDs{DB: t.db, Schema: t.config.Schema}
 	if t.survey != nil {
-		starting = t.survey.Starting
+		ids.Starting = t.survey.Starting
 	}
-	longer, err := starting(ctx, id, 5)
+	longer, err := ids.Complete(ctx, id)
 	if err != nil {
 		return r, err
 	}
-	// Only the start of a UUID is taken as short for it. A script that asks for "order-1" must not get "order-10".
-	if len(longer) == 1 && len(id) >= 8 && longer[0] != id && uuid.Validate(longer[0]) == nil {
-		return t.trace(ctx, longer[0])
+	if whole := longer.Whole(); whole != "" {
+		return t.trace(ctx, whole)
 	}
 	if found, err := t.traceUUID(ctx, id); err != nil || len(found.Steps) > 0 {
 		return found, err
 	}
-	switch unknown := slices.IndexFunc(r.Peers, func(p peers.Status) bool { return p.State == peers.Unknown }); {
-	case unknown >= 0:
+	if unknown := slices.IndexFunc(r.Peers, func(p peers.Status) bool { return p.State == peers.Unknown }); unknown >= 0 {
 		return r, fmt.Errorf("event %q is in no database that answered, and %w", id, command.UnknownPeer(r.Peers[unknown]))
-	case len(longer) > 1 && id != "":
-		return r, ambiguousError{id, longer}
-	case len(longer) > 0 && id != "":
-		return r, fmt.Errorf("event %q: %w. Ids that start so: %q", id, command.ErrNotFound, longer)
+	}
+	if err := longer.Err(); err != nil {
+		return r, err
 	}
 	return r, fmt.Errorf("event %q: %w in the outbox or the inbox. For the id of an aggregate, try:\n  millrace event search --aggregate %s\n"+
 		"For the UUID of an older message, try:\n  millrace event search --uuid %[3]s", id, command.ErrNotFound, usertext.ShellWord(id))
@@ -132,18 +128,6 @@ func (t tracer) traceUUID(ctx context.Context, messageUUID string) (traceReport,
 	}
 	return t.read(ctx, oldest)
 }
-
-// ambiguousError means that several ids have the same start. Its exit code is that of an unknown event.
-type ambiguousError struct {
-	start string
-	ids   []string
-}
-
-func (e ambiguousError) Error() string {
-	return fmt.Sprintf("%q is the start of several event ids, such as %q. Give the whole id", e.start, e.ids)
-}
-
-func (ambiguousError) Unwrap() error { return command.ErrNotFound }
 
 // read returns a report without steps for an unknown event.
 func (t tracer) read(ctx context.Context, id string) (r traceReport, err error) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -50,6 +49,8 @@ type groupLag struct {
 	Peer    string `json:"peer,omitempty"`
 	Dead    int64  `json:"dead,omitempty"`
 	Waiting int64  `json:"waiting,omitempty"` // parked or blocked
+
+	foreign bool // the database was read, and has no such consumer
 }
 
 type partitionLag struct {
@@ -73,6 +74,9 @@ func newLag(a *app) *cobra.Command {
 		Short: "Show the lag of consumers",
 		Long: `Shows the end offset, committed offset and lag for each consumer group and partition. The age of the oldest unfinished
 record comes from its timestamp and this machine's clock. A topic appears once the group has committed an offset for it.
+
+With a database, the first table has its consumers, and the last table has the cluster's other groups. JSON has all
+groups in one list.
 
 "Behind the log" means that Kafka deleted records before the group read them. They do not count as lag. Recover them
 with "reconcile refill".
@@ -164,10 +168,10 @@ func (a *app) lag(cmd *cobra.Command, f lagFlags) (err error) {
 	}
 	if c.DatabaseURL != "" {
 		if err := a.addDatabase(ctx, c, &report, groups, own, f); err != nil { // the lag itself needs no database
-			a.Say("The offsets were not compared with the database, or its waiting events were not counted: %s", err)
+			a.Say("The offsets were not compared with the database, or its consumers or waiting events were not read: %s", err)
 		}
 	}
-	return a.Document(report, report.show, report.showInbox, showStuck(report.Stuck, shownStuck), report.showPeers)
+	return a.Document(report, report.show, report.showInbox, showStuck(report.Stuck, shownStuck), report.showPeers, report.showForeign)
 }
 
 // signedSince is the first format whose consumers sign their commits.
@@ -227,7 +231,7 @@ func (a *app) addDatabase(ctx context.Context, c config.Config, report *lagRepor
 	for _, warning := range found {
 		a.Say("Warning: %s.", warning)
 	}
-	return cmp.Or(err, report.addInbox(ctx, db, c.Schema, f))
+	return cmp.Or(err, report.markForeign(ctx, db, c.Schema), report.addInbox(ctx, db, c.Schema, f))
 }
 
 func (a *app) newGroupLag(g progress.Group, times map[progress.TopicPartition]time.Time) groupLag {
@@ -251,33 +255,6 @@ func (a *app) newGroupLag(g progress.Group, times map[progress.TopicPartition]ti
 		group.Partitions = append(group.Partitions, l)
 	}
 	return group
-}
-
-func (r lagReport) show(t table.Writer) {
-	t.AppendHeader(table.Row{"group", "topic", "partition", "end", "committed", "lag", "oldest unfinished", ""})
-	for _, g := range r.Groups {
-		for _, p := range g.Partitions {
-			committed, oldest, lost := "-", "-", ""
-			if p.Committed != nil {
-				committed = strconv.FormatInt(*p.Committed, 10)
-			}
-			if p.OldestUnfinishedMS != nil {
-				oldest = age(*p.OldestUnfinishedMS)
-			}
-			if p.BehindLog {
-				lost = fmt.Sprintf("behind the log: offsets %d to %d are lost", *p.LostFrom, *p.LostTo-1)
-			}
-			t.AppendRow(table.Row{g.Group, p.Topic, p.Partition, p.End, committed, p.Lag, oldest, lost})
-		}
-		if len(g.Partitions) == 0 {
-			t.AppendRow(table.Row{g.Group, "-", "", "", "", 0, "-", "nothing is committed"})
-		}
-	}
-	if len(r.Groups) == 0 {
-		t.AppendRow(table.Row{"no group", "", "", "", "", "", "", ""})
-		t.SetCaption("A consumer appears after its first commit to Kafka. After a broker switch, deploy your release for Kafka first.")
-		t.SetCaption("See the unsent events with: millrace outbox stats")
-	}
 }
 
 func (r lagReport) showPeers(t table.Writer) {

@@ -221,30 +221,41 @@ func newOutboxShow(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show EVENT_ID",
 		Short: "Show one event of the outbox, in any state",
+		Long:  "Shows one event of the outbox, in any state." + shortIDHelp,
 		Args:  command.ExactArgs(1),
-		RunE: a.operate(func(ctx context.Context, o *outbox.Operator, args []string) error {
-			detail, err := o.Show(ctx, args[0], payload)
+		RunE: a.dlq(func(ctx context.Context, d deadLetters, args []string) error {
+			o, err := outbox.NewOperator(d.db, outbox.OperatorConfig{Schema: d.config.Schema})
 			if err != nil {
-				return err
+				return command.Usage(err)
 			}
-			report := outboxShowReport{EventDetail: detail}
-			if payload {
-				content := detail.Payload
-				if content == nil && detail.PayloadBytes != nil {
-					content = []byte{}
+			return a.ShowEvent(ctx, command.IDs{DB: d.db, Schema: d.config.Schema}, args[0], func(id string) error {
+				detail, err := o.Show(ctx, id, payload)
+				if err != nil {
+					return err
 				}
-				shown := command.ShowPayload(content)
-				if detail.Erased {
-					shown = command.PayloadJSON{Erased: true}
-				}
-				report.PayloadJSON = &shown
-			}
-			return a.Document(report, report.show, report.showAudit)
+				report := newOutboxShowReport(detail, payload)
+				return a.Document(report, report.show, report.showAudit)
+			})
 		}),
 	}
 	cmd.Flags().BoolVar(&payload, "payload", false, "show the payload, too")
 	storeFlags(cmd)
 	return cmd
+}
+
+func newOutboxShowReport(detail outbox.EventDetail, withPayload bool) outboxShowReport {
+	if !withPayload {
+		return outboxShowReport{EventDetail: detail}
+	}
+	content := detail.Payload
+	if content == nil && detail.PayloadBytes != nil {
+		content = []byte{}
+	}
+	shown := command.ShowPayload(content)
+	if detail.Erased {
+		shown = command.PayloadJSON{Erased: true}
+	}
+	return outboxShowReport{detail, &shown}
 }
 
 func (r outboxShowReport) show(t table.Writer) {

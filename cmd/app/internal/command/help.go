@@ -33,7 +33,7 @@ func showHelp(cmd *cobra.Command, _ []string) {
 			paragraphs[n] = wrap(p, min(cmp.Or(width, defaultWidth), defaultWidth))
 		}
 	}
-	for line := range strings.Lines(strings.Join(append(paragraphs, cmd.UsageString()), "\n\n")) {
+	for line := range strings.Lines(strings.Join(append(paragraphs, groupedUsage(cmd)), "\n\n")) {
 		label := helpLabel.FindString(line)
 		cmd.Println(hang(label, strings.TrimSuffix(line[len(label):], "\n"), width))
 	}

@@ -291,7 +291,8 @@ func (a *App) WithDatabase(
 			return err
 		}
 	}
-	return f(ctx, db, c, s)
+	err = f(ctx, db, c, s)
+	return a.askForWholeIDs(ctx, IDs{DB: db, Schema: c.Schema}, err)
 }
 
 // nobody is the user that PostgreSQL runs as when root starts it. Root gives its directories to this user.

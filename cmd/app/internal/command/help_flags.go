@@ -1,0 +1,63 @@
+package command
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// manyFlags is the number of flags from which a help groups them.
+const manyFlags = 15
+
+// The headings of flags.
+const (
+	ownFlags        = "Flags"
+	filterFlags     = "Filters"
+	previewFlags    = "Preview and audit"
+	connectionFlags = "Connection"
+	outputFlags     = "Output"
+)
+
+// filterUsage matches the help of a filter, such as "only events of this topic" or "with --handled: only this type".
+var filterUsage = regexp.MustCompile(`^(with --[^:]+: )?only `)
+
+func headingOf(f *pflag.Flag) string {
+	switch {
+	case slices.Contains([]string{"dry-run", "confirm", "as-of", "yes", "reason", "actor"}, f.Name):
+		return previewFlags
+	case slices.Contains([]string{"config", "database-url", "schema", "broker", "kafka", "kafka-brokers", "state-dir"}, f.Name):
+		return connectionFlags
+	case slices.Contains([]string{"output", "json", "log-level", "log-format", "help"}, f.Name):
+		return outputFlags
+	case filterUsage.MatchString(f.Usage):
+		return filterFlags
+	}
+	return ownFlags
+}
+
+// groupedUsage returns cobra's usage text. If the command has many flags, they stand under headings.
+func groupedUsage(cmd *cobra.Command) string {
+	groups := map[string]*pflag.FlagSet{}
+	count := 0
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		heading := headingOf(f)
+		if groups[heading] == nil {
+			groups[heading] = pflag.NewFlagSet(heading, pflag.ContinueOnError)
+		}
+		groups[heading].AddFlag(f)
+		count++
+	})
+	if count < manyFlags {
+		return cmd.UsageString()
+	}
+	var sections []string
+	for _, heading := range []string{ownFlags, filterFlags, previewFlags, connectionFlags, outputFlags} {
+		if flags := groups[heading]; flags != nil {
+			sections = append(sections, heading+":\n"+flags.FlagUsages())
+		}
+	}
+	return strings.Replace(cmd.UsageString(), "Flags:\n"+cmd.LocalFlags().FlagUsages(), strings.Join(sections, "\n"), 1)
+}
