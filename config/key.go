@@ -149,7 +149,7 @@ func (k key) parse(given any) (any, error) {
 	switch given.(type) {
 	case nil:
 		text = ""
-	case []any, map[string]any:
+	case []any, map[string]any, map[any]any: // YAML gives the last type to a mapping with a key that is no string
 		return nil, errors.New("write a single value")
 	}
 	switch k.initial.(type) {

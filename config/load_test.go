@@ -269,3 +269,16 @@ func TestPostgresExcludesKafkaAndPeers(t *testing.T) {
 	_, err = load("MILLRACE_PEERS_MAIL_DATABASE_URL=postgres://127.0.0.1/mail")
 	require.ErrorContains(t, err, "remove the peers")
 }
+
+func TestAMappingIsNoValueWhateverItsKeys(t *testing.T) {
+	for _, mapping := range []string{"{}", "{~: a}", "{!!int 1: a}"} {
+		_, _, err := config.Load(config.Sources{File: write(t, "millrace.yaml", "relay:\n  name: "+mapping), Environment: environment()})
+		require.ErrorContains(t, err, "write a single value", mapping)
+	}
+}
+
+func TestAnEntryOfTheEnvironmentWithoutAnEqualsSignIsIgnored(t *testing.T) {
+	_, settings, err := config.Load(config.Sources{Environment: environment("MILLRACE_SCHEMA", "MILLRACE_UNKNOWN")})
+	require.NoError(t, err)
+	require.Equal(t, "default", setting(t, settings, "schema").Source)
+}
