@@ -3,19 +3,24 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-var errForeign = errors.New("a consumer of another database committed it: give each database its own consumer group. " +
+var errForeign = errors.New("a consumer of another database committed it, or this database was dropped and created again. " +
+	"If there is another database, give each database its own consumer group. " +
 	"Once the other consumer has left, reconcile, and reset the group's offsets to the first records that this database lacks")
 
 // awaitState asks the database what it holds, until it answers. Reading earlier could put new events before lost ones. The state
@@ -133,10 +138,34 @@ func (s *groupSubscription) refuses(state offsets.State, commits map[int32]offse
 	foreign := maps.Clone(commits)
 	maps.DeleteFunc(foreign, func(_ int32, commit offsets.Commit) bool { return !state.Foreign(commit) })
 	s.stored.hold(foreign, true)
-	if fields := (watermill.LogFields{"partitions": slices.Sorted(maps.Keys(foreign))}); len(foreign) > 0 && s.logged.worthLogging("refused", fields) {
-		s.logger.Error("The committed offset is another database's; the topic is not read", errForeign, fields)
+	if len(foreign) == 0 {
+		return false
 	}
-	return len(foreign) > 0
+	partitions := slices.Sorted(maps.Keys(foreign))
+	command := s.resetCommand(partitions)
+	fields := watermill.LogFields{"partitions": partitions}
+	if s.logged.worthLogging(command, fields) { // a member first sees only its own partitions, and then logs the command for all
+		s.logger.Error("The committed offset is another database's; the topic is not read", fmt.Errorf("%w. If this database was "+
+			"created again, stop the consumer, and reset the group to continue after the old database's events: %s", errForeign, command), fields)
+	}
+	return true
+}
+
+// resetCommand returns the command of Kafka's tool that commits the same offsets again, without their signatures. A reset to the latest
+// offsets would skip the events that were sent since. The command names the partitions, because the tool moves a partition without a
+// commit to its end.
+func (s *groupSubscription) resetCommand(partitions []int32) string {
+	numbers := make([]string, len(partitions))
+	for i, number := range partitions {
+		numbers[i] = strconv.Itoa(int(number))
+	}
+	connection := s.config.Connection
+	command := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server %s --group %s --topic %s:%s --reset-offsets --to-current --execute",
+		usertext.ShellWord(strings.Join(connection.Brokers, ",")), usertext.ShellWord(s.config.ConsumerGroup), s.topic, strings.Join(numbers, ","))
+	if connection.TLS != nil || connection.ReadTLS != nil || connection.mechanism() != nil {
+		command += " --command-config YOUR_LOGIN.properties"
+	}
+	return command
 }
 
 func (o *storedOffsets) refuse() {

@@ -121,7 +121,8 @@ type SubscriberConfig struct {
 	OffsetStore OffsetStore
 
 	// RefuseForeignOffsets stops reading while a committed offset of the topic comes from a consumer of another database. It
-	// needs an inbox.Store as OffsetStore. To accept such offsets, reset the group. Default: false, the subscriber logs an error
+	// needs an inbox.Store as OffsetStore. A database that was dropped and created again counts as another. To accept such
+	// offsets, reset the group with the command in the log. Default: false, the subscriber logs an error
 	// and continues at them, so this database misses the records before them.
 	RefuseForeignOffsets bool
 

@@ -29,7 +29,7 @@ var _ handlers.Registrar = (*Pipeline)(nil)
 //	err := p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book), withdrawn.On(debit))
 //
 // If a service with another database has committed offsets for the same Kafka group, the consumer stops there, because it would
-// otherwise skip events. See kafka.SubscriberConfig.RefuseForeignOffsets.
+// otherwise skip events. The same holds if you drop your database and keep Kafka. See kafka.SubscriberConfig.RefuseForeignOffsets.
 func (p *Pipeline) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	subscriber, config := p.subscriberFor(config)
 	batch := cmp.Or(config.Batch, p.config.Batch)

@@ -123,7 +123,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 		}
 		foreign, why := p.Foreign && p.Handled == p.Start, ""
 		if foreign {
-			why = ", and a consumer of another database committed that offset"
+			why = ", and a consumer of another database committed that offset, or this database was dropped and created again"
 		} else if p.Lag <= 0 {
 			continue
 		}

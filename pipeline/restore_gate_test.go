@@ -427,3 +427,24 @@ func TestAUsersOffsetStoreStillGetsItsCalls(t *testing.T) {
 	require.Positive(t, counting.saves.Load())
 	require.Equal(t, 3, testkit.Scan[int](t, db, "select next_offset from millrace.inbox_offset"))
 }
+
+func TestARefusalNamesTheResetForADatabaseThatWasCreatedAgain(t *testing.T) {
+	b, _, dsn := newBooks(t, 2)
+	b.work(dsn, 10)
+	b.send(4)
+	again, againDSN := testkit.Database(t)
+	require.NoError(t, migrations.Up(t.Context(), again, migrations.Config{}))
+	testkit.Exec(t, again, "create table effect (n int); grant insert on effect to public")
+	b.config.RefuseForeignOffsets = true
+	b.start(againDSN)
+	b.await(func() bool { return strings.Contains(b.errors(), "the topic is not read") })
+	refusal := b.log.Captured()[watermill.ErrorLogLevel][0].Err
+	require.ErrorContains(t, refusal, "dropped and created again")
+	require.ErrorContains(t, refusal, "kafka-consumer-groups.sh --bootstrap-server "+testkit.Kafka(t)[0]+" --group "+b.consumer+
+		" --topic "+b.topic+":0,1 --reset-offsets --to-current --execute")
+
+	var current kadm.Offsets // as that command commits them: without metadata
+	b.commits().Each(func(o kadm.OffsetResponse) { current.AddOffset(o.Topic, o.Partition, o.At, -1) })
+	require.NoError(t, kadm.NewClient(b.client).CommitAllOffsets(t.Context(), b.consumer, current))
+	b.awaitEffects(again, "{[10,14)} 4")
+}

@@ -38,7 +38,8 @@ func Disagreements(ctx context.Context, db *sql.DB, schema string, groups []prog
 				found = append(found, fmt.Sprintf("%s, but the database has reached only %d: it was restored, and the consumer reads again from there",
 					place, state.Reached(p.Partition, commit)))
 			case state.Foreign(commit) && (ours || slices.Contains(named, g.Group)):
-				found = append(found, place+", for another database: give each database its own group")
+				found = append(found, place+", for another database: give each database its own group. "+
+					"If this database was dropped and created again, a consumer that refuses to read logs the command that resets the group")
 			}
 		}
 	}
