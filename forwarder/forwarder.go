@@ -140,7 +140,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		})
 	}
 	if broker, ok := publisher.(transport.Clustered); ok {
-		transport.SetCluster(subscriber, transport.ClusterOf(broker))
+		transport.ShareCluster(subscriber, broker)
 	}
 	if log, ok := publisher.(appender); ok {
 		if err := config.validateForLog(log.LogSchema()); err != nil {

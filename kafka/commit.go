@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/internal/offsets"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // savePatience is how long an ordinary commit waits for the OffsetStore.
@@ -29,8 +30,24 @@ func (s *groupSubscription) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest
 	if err == nil {
 		err = commitError(response)
 	}
-	if err != nil {
+	if lasted := s.member.noteCommit(err); lasted >= transport.JoinLimit && isRefusal(err) {
+		s.commitsRefused(err, lasted)
+	} else if err != nil {
 		s.notCommitted(err)
+	}
+}
+
+// isRefusal reports whether err is an answer of Kafka that joining the group again does not end.
+func isRefusal(err error) bool {
+	answer, ok := errors.AsType[*kerr.Error](err)
+	return ok && answer != kerr.RebalanceInProgress && answer != kerr.IllegalGeneration && answer != kerr.UnknownMemberID
+}
+
+// commitsRefused logs a refusal that has outlasted an election, so that an operator must act.
+func (s *groupSubscription) commitsRefused(err error, lasted time.Duration) {
+	if _, due := s.logged.add("commits refused", nil); due {
+		s.symptoms.Error("Kafka refuses the group's commits; handled records are read again after a restart", err,
+			watermill.LogFields{"failing_for": lasted.Round(time.Second).String()})
 	}
 }
 

@@ -130,3 +130,17 @@ func TestReplacedPasswordIsUsedForTheNextLogin(t *testing.T) {
 		require.NoError(t, p.Publish("t", keyed("k", 0, 1)...), mechanism)
 	}
 }
+
+func TestHealthNamesAPartitionWithoutALeader(t *testing.T) {
+	t.Parallel()
+	cluster, connection := faulty(t)
+	cluster.ControlKey(kmsg.Metadata.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		response := request.ResponseKind().(*kmsg.MetadataResponse)
+		response.Topics = []kmsg.MetadataResponseTopic{{Topic: new("t"), Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: -1}}}}
+		return response, nil, true
+	})
+	p := newPublisher(t, kafka.PublisherConfig{Connection: connection, DeliveryTimeout: time.Hour, CloseTimeout: time.Millisecond})
+	start(t.Context(), t, p, "t", 1, keyed("k", 0, 1)...)
+	require.Eventually(t, func() bool { return errors.Is(p.Health(), kerr.LeaderNotAvailable) }, 30*time.Second, 10*time.Millisecond)
+}

@@ -14,10 +14,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
-// joinLook is the time between two looks at a subscription that waits to join.
-const joinLook = time.Second
+const (
+	// joinLook is the time between two looks at a subscription that waits to join.
+	joinLook = time.Second
+	// coordinatorLook is the time between two questions to the coordinator during a long wait, and the time limit of each. The first
+	// question comes this long before transport.JoinLimit, so that the first alarm has its answer.
+	coordinatorLook = 5 * time.Second
+)
 
 var errRebalancing = errors.New("the group waits for a killed or slow member: set SubscriberConfig.InstanceID, or lower SessionTimeout")
 
@@ -26,7 +32,10 @@ type membership struct {
 	mu      sync.Mutex
 	since   time.Time // zero for a member
 	cause   error     // the last failure of this wait
+	refusal error     // why the coordinator did not serve the group at the last question of this wait
 	noTopic bool      // the client joins only for a topic that exists, and until then no record waits
+
+	commitsFail time.Time // since when this member's commits have failed; zero after a success
 }
 
 // groupOptions returns the options by which the client joins and leaves.
@@ -79,6 +88,7 @@ func (w groupWatcher) OnGroupManageError(err error) {
 func (s *groupSubscription) watchJoining(ctx context.Context) {
 	look := time.NewTicker(joinLook)
 	defer look.Stop()
+	var asked time.Time
 	for logged := false; ; {
 		select {
 		case <-look.C:
@@ -94,6 +104,10 @@ func (s *groupSubscription) watchJoining(ctx context.Context) {
 			continue
 		}
 		s.lookForTopic(ctx)
+		if lasted, _ := s.member.waited(); lasted >= transport.JoinLimit-coordinatorLook && time.Since(asked) >= coordinatorLook {
+			asked = time.Now()
+			s.askCoordinator(ctx)
+		}
 		if lasted, cause := s.member.waited(); lasted >= transport.JoinLimit && !s.symptoms.Explains() {
 			if _, due := s.logged.add(joining{}, nil); due {
 				s.logger.Error("Waiting to join the consumer group", cause, watermill.LogFields{"waiting_for": lasted.Round(time.Second).String()})
@@ -124,6 +138,19 @@ func (s *groupSubscription) lookForTopic(ctx context.Context) {
 	}
 }
 
+// askCoordinator notes whether Kafka itself keeps the subscription from joining. The client would repeat such a refusal in silence.
+func (s *groupSubscription) askCoordinator(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, coordinatorLook)
+	defer cancel()
+	refusal := ask.GroupRefusal(ctx, s.client, s.config.ConsumerGroup)
+	m := &s.member
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.since.IsZero() && ctx.Err() == nil {
+		m.refusal = refusal
+	}
+}
+
 func (m *membership) begin() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,7 +160,20 @@ func (m *membership) begin() {
 func (m *membership) end() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.since, m.cause, m.noTopic = time.Time{}, nil, false
+	m.since, m.cause, m.refusal, m.noTopic = time.Time{}, nil, nil, false
+	m.commitsFail = time.Time{}
+}
+
+// noteCommit records the result of a commit, and returns for how long all commits have failed since the member last joined.
+func (m *membership) noteCommit(err error) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		m.commitsFail = time.Time{}
+		return 0
+	}
+	m.commitsFail = cmp.Or(m.commitsFail, time.Now())
+	return time.Since(m.commitsFail)
 }
 
 func (m *membership) waits() bool {
@@ -149,5 +189,5 @@ func (m *membership) waited() (lasted time.Duration, cause error) {
 	if m.since.IsZero() || m.noTopic {
 		return 0, nil
 	}
-	return time.Since(m.since), cmp.Or(m.cause, errRebalancing)
+	return time.Since(m.since), cmp.Or(m.refusal, m.cause, errRebalancing)
 }

@@ -60,7 +60,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if err != nil {
 		return nil, fmt.Errorf("kafka: make client: %w", err)
 	}
-	transport.SetCluster(p, p.producer.ClusterID)
+	transport.SetCluster(p, p.producer.ClusterID, p.producer.WhyWait)
 	return p, nil
 }
 

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,12 +12,16 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
 // maxSilence is how long the publisher may leave a topic without an answer before the relay logs it.
 const maxSilence = 15 * time.Second
+
+// errUnexplained is the advice for a silent publisher that gives no reason.
+var errUnexplained = errors.New("check whether the broker is reachable, or blocks publishers")
 
 var (
 	sendsFail = outage.Lines{
@@ -87,7 +92,8 @@ func (s *session) show() {
 func (s *session) watchSends() time.Duration {
 	topic, silence := s.engine.Unanswered(s.now)
 	if silence >= maxSilence {
-		err := fmt.Errorf("a send has been open for %s: check whether the broker is reachable, or blocks publishers", silence.Round(time.Second))
+		cause := cmp.Or(transport.WhyWait(s.sub, topic), errUnexplained)
+		err := fmt.Errorf("a send has been open for %s: %w", silence.Round(time.Second), cause)
 		s.sub.sendFailed(topic, s.now.Add(-silence), sendsHang, err)
 		s.cannotSend(s.now.Add(-silence), err)
 	}

@@ -100,7 +100,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	return all, errors.Join(errs...)
 }
 
-// ConsumerNames returns the names of the consumers that the database knows, except those that an operator has forgotten.
+// ConsumerNames returns the sorted names of the consumers that the database knows, except those that an operator has forgotten.
 func ConsumerNames(ctx context.Context, db *sql.DB, schema string) ([]string, error) {
 	known, err := knownConsumers(ctx, db, schema)
 	return distinct(known, func(c Consumer) string { return c.Name }), err

@@ -24,22 +24,21 @@ var errNoAnswer = errors.New("no answer from the brokers")
 
 // Health returns the error of the send that has been failing for the longest time, or nil.
 func (p *Producer) Health() error {
-	p.sends.mu.Lock()
-	defer p.sends.mu.Unlock()
-	var oldest *openSend
-	for key, send := range p.sends.open {
-		switch {
-		case send.forgotten():
-			delete(p.sends.open, key)
-		case !send.failed && time.Since(send.since) < sendGrace:
-		case oldest == nil || send.since.Before(oldest.since):
-			oldest = &send
-		}
-	}
+	oldest := p.sends.oldest(func(send openSend) bool { return send.failed || time.Since(send.since) >= sendGrace })
 	if oldest == nil {
 		return nil
 	}
 	return fmt.Errorf("kafka: sending to %q has failed for %s: %w", oldest.topic, time.Since(oldest.since).Round(time.Second), oldest.err)
+}
+
+// WhyWait returns the latest error of the topic's longest running wait, such as Kafka's NOT_ENOUGH_REPLICAS. It returns nil if no send
+// to the topic waits.
+func (p *Producer) WhyWait(topic string) error {
+	oldest := p.sends.oldest(func(send openSend) bool { return send.topic == topic && send.ended.IsZero() })
+	if oldest == nil {
+		return nil
+	}
+	return oldest.err
 }
 
 // sends tracks the waits for a broker that are running or have failed. The key of open is the waiter: a *sendQueue that sends a batch,
@@ -57,6 +56,21 @@ type openSend struct {
 }
 
 func (s openSend) forgotten() bool { return !s.ended.IsZero() && time.Since(s.ended) > sendMemory }
+
+// oldest returns a copy of the earliest wait that matches, or nil.
+func (s *sends) oldest(matches func(openSend) bool) (oldest *openSend) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, send := range s.open {
+		switch {
+		case send.forgotten():
+			delete(s.open, key)
+		case matches(send) && (oldest == nil || send.since.Before(oldest.since)):
+			oldest = &send
+		}
+	}
+	return oldest
+}
 
 // begin records the start of a wait. If the same waiter has failed recently, begin keeps the earlier start time, so that Health reports
 // the whole length of the failure.

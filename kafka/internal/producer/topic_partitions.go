@@ -211,12 +211,16 @@ func (d *destination) leader(ctx context.Context, partition int32) (broker int32
 	if broker, id, err = d.knownLeader(partition); err == nil {
 		return broker, id, nil
 	}
+	d.mu.Lock()
+	waiter := d.queues[partition]
+	d.mu.Unlock()
 	err = backoff.Retry(ctx, func() (bool, error) {
 		if err := d.load(ctx); err != nil {
 			return false, err
 		}
 		var err error
 		broker, id, err = d.knownLeader(partition)
+		d.producer.sends.explain(waiter, err)
 		return !errors.Is(err, ErrUnknownTopic), err
 	})
 	return broker, id, err
@@ -229,7 +233,7 @@ func (d *destination) knownLeader(partition int32) (broker int32, id [16]byte, e
 	case int(partition) >= len(d.leaders):
 		return 0, id, fmt.Errorf("%w: %s has no partition %d", ErrUnknownTopic, d.topic, partition)
 	case d.leaders[partition] < 0:
-		return 0, id, fmt.Errorf("partition %d has no leader", partition)
+		return 0, id, fmt.Errorf("partition %d has no leader: %w", partition, kerr.LeaderNotAvailable)
 	}
 	return d.leaders[partition], d.id, nil
 }

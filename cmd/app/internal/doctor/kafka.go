@@ -126,7 +126,8 @@ var idempotence = subject{
 		err = kerr.ErrorForCode(response.ErrorCode)
 		switch {
 		case errors.Is(err, kerr.ClusterAuthorizationFailed):
-			return []Check{failed(name, "this user may not produce idempotently: allow it IdempotentWrite on the cluster, or Write on a topic")}, nil
+			return []Check{failed(name, "this user may not produce idempotently (%s): allow it IdempotentWrite on the cluster, or Write on a topic",
+				kerr.ClusterAuthorizationFailed.Message)}, nil
 		case err != nil:
 			return nil, fmt.Errorf("producer id: %w", err)
 		}

@@ -71,7 +71,7 @@ type Config struct {
 	// LongTransaction is how long a transaction may hold the horizon back before it is a warning. Default 5 min.
 	LongTransaction time.Duration
 
-	// Timeout bounds each check. Default 5 s.
+	// Timeout bounds each check, except for the wait for a coordinator's election. Default 5 s.
 	Timeout time.Duration
 }
 
@@ -175,6 +175,7 @@ type subject struct {
 	ofRelays    bool // it does not apply under Debezium
 	kafkaClient bool // it describes Millrace's use of Kafka, even while that is unreachable
 	alone       bool // it describes PostgreSQL as the broker
+	ownLimit    bool // it may wait longer than Config.Timeout, and applies that limit to each of its steps
 }
 
 // applies reports whether the subject is listed at all. PostgreSQL alone leaves out Kafka's checks, which other brokers list as skipped.
@@ -189,7 +190,8 @@ var subjects = []subject{
 	reachable, kafkaReachable, server, role, schema, owners, sequence, rights, databaseClock, machineClock, pooler, connections, wakeUp, horizon, prepared, slots,
 	standbys, failover, debezium, movedKeys, relays, shards, overlooked, parked, held, skippedEvents, stuckTimers,
 	overdueSeries, longestWait, deadLetters, unknownCalls, oldForwarder, retentionWindow, upkeepPace, tables,
-	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, committedOffsets, consumerMembers, topics, logReaders, unconsumedTopics,
+	brokerVersion, topicIDs, brokerSettings, producer, idempotence, consumer, coordinators, committedOffsets, consumerMembers, topics,
+	logReaders, unconsumedTopics,
 }
 
 // examination is the state of one call of Examine.
@@ -229,8 +231,11 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 }
 
 func (e *examination) examine(ctx context.Context, s subject) []Check {
-	ctx, cancel := context.WithTimeout(ctx, e.config.Timeout)
-	defer cancel()
+	if !s.ownLimit {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, e.config.Timeout)
+		defer cancel()
+	}
 	var found []Check
 	var why string
 	switch {

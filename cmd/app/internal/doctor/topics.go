@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -104,7 +105,7 @@ func (e *examination) topic(name string, detail kadm.TopicDetail, configs kadm.R
 		found = append(found, topicReplication(name, replicas))
 		if err == nil {
 			found = append(found,
-				topicMinInSync(name, replicas, settings),
+				topicMinInSync(name, detail.Partitions, settings),
 				e.topicMaxBytes(name, settings),
 				topicCleanup(name, settings),
 				topicTimestamps(name, settings),
@@ -132,13 +133,14 @@ func topicExists(name string, detail kadm.TopicDetail, create bool) (check Check
 		return failed(check.Name, "the topic is missing, so its events wait: create it. If it was deleted, first stop the relays, and repair it before you start them. "+
 			"To send the events elsewhere, see \"millrace outbox edit --help\""), false
 	case errors.Is(detail.Err, kerr.TopicAuthorizationFailed):
-		return failed(check.Name, "this user may not describe the topic: allow Describe and Write"), false
+		return failed(check.Name, "this user may not describe the topic (%s): allow Describe and Write", kerr.TopicAuthorizationFailed.Message), false
 	case detail.Err != nil:
 		return skipped(check.Name, "the broker says: %s", detail.Err), false
 	}
 	for _, p := range detail.Partitions.Sorted() {
 		if p.Leader < 0 || errors.Is(p.Err, kerr.LeaderNotAvailable) {
-			return failed(check.Name, "partition %d of %d has no leader, so its events wait: bring its brokers back", p.Partition, len(detail.Partitions)), true
+			return failed(check.Name, "partition %d of %d has no leader (%s), so its events wait: bring its brokers back",
+				p.Partition, len(detail.Partitions), kerr.LeaderNotAvailable.Message), true
 		}
 	}
 	return ok(check.Name, "partitions: %d; changing that moves keys", len(detail.Partitions)), true
@@ -152,14 +154,18 @@ func topicReplication(topic string, replicas int) Check {
 	return ok(name, "%d", replicas)
 }
 
-func topicMinInSync(topic string, replicas int, settings map[string]string) Check {
-	name := "topic.min_insync_replicas:" + topic
+func topicMinInSync(topic string, partitions kadm.PartitionDetails, settings map[string]string) Check {
+	name, replicas := "topic.min_insync_replicas:"+topic, partitions.NumReplicas()
 	least, err := strconv.Atoi(settings["min.insync.replicas"])
+	shortage := ask.ReplicaShortage(partitions.Sorted(), least)
 	switch {
 	case err != nil:
 		return skipped(name, "the broker does not report min.insync.replicas")
+	case shortage != nil:
+		return failed(name, "records are refused with %s, because %s", kerr.NotEnoughReplicas.Message, shortage)
 	case least > replicas:
-		return failed(name, "%d, with only %d replicas: every record is refused; lower it or add replicas", least, replicas)
+		return failed(name, "%d, with only %d replicas: every record is refused with %s, unless the broker ignores the setting; lower it or add replicas",
+			least, replicas, kerr.NotEnoughReplicas.Message)
 	case replicas >= 3 && least < 2:
 		return warning(name, "%d of %d: one broker alone may acknowledge an event; set min.insync.replicas=2", least, replicas)
 	case replicas == 2 && least < 2:
