@@ -30,17 +30,20 @@ func (s *groupSubscription) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest
 	if err == nil {
 		err = commitError(response)
 	}
-	if lasted := s.member.noteCommit(err); lasted >= transport.JoinLimit && isRefusal(err) {
+	lasted := s.member.noteCommit(err)
+	switch {
+	case lasted >= transport.JoinLimit && isRefusal(err):
 		s.commitsRefused(err, lasted)
-	} else if err != nil {
+	case err != nil:
 		s.notCommitted(err)
 	}
 }
 
 // isRefusal reports whether err is an answer of Kafka that joining the group again does not end.
 func isRefusal(err error) bool {
-	answer, ok := errors.AsType[*kerr.Error](err)
-	return ok && answer != kerr.RebalanceInProgress && answer != kerr.IllegalGeneration && answer != kerr.UnknownMemberID
+	_, answered := errors.AsType[*kerr.Error](err)
+	rebalance := errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
+	return answered && !rebalance
 }
 
 // commitsRefused logs a refusal that has outlasted an election, so that an operator must act.

@@ -122,8 +122,8 @@ type SubscriberConfig struct {
 
 	// RefuseForeignOffsets stops reading while a committed offset of the topic comes from a consumer of another database. It
 	// needs an inbox.Store as OffsetStore. A database that was dropped and created again counts as another. To accept such
-	// offsets, reset the group with the command in the log. Default: false, the subscriber logs an error
-	// and continues at them, so this database misses the records before them.
+	// offsets, reset the group with the command in the log. Default: false, the subscriber logs an error and continues at them,
+	// so this database misses the records before them.
 	RefuseForeignOffsets bool
 
 	// OnLost is called when Kafka deleted records before this group or subscription read them. It runs on the subscription's

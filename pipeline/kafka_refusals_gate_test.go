@@ -62,10 +62,12 @@ func TestTheFirstAlarmGivesKafkasReasonForALastingRefusal(t *testing.T) {
 	}
 	for i, c := range cases {
 		r := running[i]
-		require.Eventually(t, func() bool { return len(r.log.Errors(c.alarm)) > 0 }, patience, 100*time.Millisecond, r.log)
-		require.Contains(t, r.log.Errors(c.alarm)[0], c.reason.Message)
-		require.Empty(t, r.log.Errors("reachable|killed"))
-		r.fault.Remove()
+		t.Run(c.reason.Message, func(t *testing.T) {
+			defer r.fault.Remove()
+			require.Eventually(t, func() bool { return len(r.log.Errors(c.alarm)) > 0 }, patience, 100*time.Millisecond, r.log)
+			require.Contains(t, r.log.Errors(c.alarm)[0], c.reason.Message)
+			require.Empty(t, r.log.Errors("reachable|killed"))
+		})
 	}
 	for _, r := range running {
 		testkit.Await(t, r.applied, patience, "the event is not handled after the refusal")

@@ -20,8 +20,8 @@ const (
 	electionLook = 500 * time.Millisecond
 )
 
-// coordinators checks that Kafka serves the consumers' groups. It precedes the checks of those groups, which so profit from its wait for
-// an election.
+// coordinators checks that Kafka serves the consumers' groups. It precedes the checks of those groups, so that they begin after an
+// election.
 var coordinators = subject{
 	names:    []string{coordinatorCheck},
 	needs:    kafkaService,
@@ -58,6 +58,7 @@ func (e *examination) judgeCoordinators(ctx context.Context, groups []string) ([
 		case errors.Is(err, kerr.CoordinatorLoadInProgress): // it ends by itself, but a large cluster can need minutes
 			return []Check{warning(coordinatorCheck, "%s: %s", group, e.reason(ctx, err))}, nil
 		case refused:
+			e.noCoordinator = true
 			return []Check{failed(coordinatorCheck, "%s: %s", group, e.reason(ctx, err))}, nil
 		case err != nil:
 			return nil, err
@@ -85,8 +86,7 @@ func (e *examination) awaitCoordinator(ctx context.Context, group string) error 
 // create the topic.
 func (e *examination) futureCoordinator(ctx context.Context) Check {
 	const setting = "offsets.topic.replication.factor"
-	const noConsumer = "the database knows no consumer yet"
-	check := ok(coordinatorCheck, noConsumer)
+	check := ok(coordinatorCheck, "the database knows no consumer yet")
 	err := e.within(ctx, func(ctx context.Context) error {
 		topics, err := e.admin.ListTopics(ctx, ask.OffsetsTopic)
 		if err != nil || !errors.Is(topics[ask.OffsetsTopic].Err, kerr.UnknownTopicOrPartition) {
@@ -97,11 +97,14 @@ func (e *examination) futureCoordinator(ctx context.Context) Check {
 			return err
 		}
 		replicas, err := strconv.Atoi(value)
-		if brokers := len(e.Kafka.DiscoveredBrokers()); err == nil && replicas > brokers {
+		if err != nil {
+			return err
+		}
+		if brokers := len(e.Kafka.DiscoveredBrokers()); replicas > brokers {
 			check = warning(coordinatorCheck, "%s=%d exceeds the number of running brokers, %d, so Kafka will answer each consumer with %s: "+
 				"lower the setting, or add brokers", setting, replicas, brokers, kerr.CoordinatorNotAvailable.Message)
 		}
-		return err
+		return nil
 	})
 	if err != nil {
 		check.Detail += "; Kafka's readiness for groups is not checked: " + e.reason(ctx, err)

@@ -80,9 +80,12 @@ func TestAGroupsRefusalFailsOnlyIfItOutlastsAnElection(t *testing.T) {
 			t.Parallel()
 			c, p := withConsumer(t)
 			c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: want.reason, Count: want.count})
-			check := p.examine()[coordinator]
-			require.Equal(t, want.status, check.Status, check.Detail)
-			require.Regexp(t, want.detail, check.Detail)
+			checks := p.examine()
+			require.Equal(t, want.status, checks[coordinator].Status, checks[coordinator].Detail)
+			require.Regexp(t, want.detail, checks[coordinator].Detail)
+			if want.status == doctor.Failed {
+				require.Contains(t, checks["consumer.members"].Detail, "see "+coordinator)
+			}
 		})
 	}
 }

@@ -115,6 +115,9 @@ var consumerMembers = subject{
 		if e.DB == nil {
 			return nil, errors.New("PostgreSQL is unreachable")
 		}
+		if e.noCoordinator {
+			return nil, errors.New("Kafka does not serve a group: see " + coordinatorCheck)
+		}
 		consumers, err := progress.Consumers(ctx, e.DB, e.config.Schema, e.Kafka)
 		signs, unread := postgres.Collect(ctx, e.DB, (*progress.Signs).Fields, e.sql(progress.SignsSQL))
 		return judgeMembers(consumers, signs, cmp.Or(err, unread))

@@ -201,6 +201,8 @@ type examination struct {
 	operator *outbox.Operator
 	admin    *ask.Admin
 	debezium bool // it is the carrier; set by its subject, for the later ones
+
+	noCoordinator bool // the check of the coordinators has failed, which explains the state of the groups
 }
 
 // Examine runs all checks in a fixed order. It returns an error only for an invalid Config, and then runs no check. When ctx ends,
