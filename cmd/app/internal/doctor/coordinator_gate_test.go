@@ -72,14 +72,18 @@ func TestAGroupsRefusalFailsOnlyIfItOutlastsAnElection(t *testing.T) {
 		status doctor.Status
 		detail string
 	}{
-		"election":       {kerr.CoordinatorNotAvailable, 8, doctor.OK, "groups: 1"},
+		"election":       {kerr.CoordinatorNotAvailable, 3, doctor.OK, "groups: 1"},
 		"no coordinator": {kerr.CoordinatorNotAvailable, -1, doctor.Failed, "billing: .*offsets.topic.replication.factor.*COORDINATOR_NOT_AVAILABLE"},
 		"another login":  {kerr.GroupAuthorizationFailed, -1, doctor.Warning, "billing: .*GROUP_AUTHORIZATION_FAILED"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c, p := withConsumer(t)
-			c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Err: want.reason, Count: want.count})
+			due := false // after the check of the producer id, so that no earlier check uses the refusals up
+			c.Fault(kfake.Fault{Err: want.reason, Count: want.count, When: func(request kmsg.Request) bool {
+				due = due || request.Key() == kmsg.InitProducerID.Int16()
+				return due && request.Key() == kmsg.FindCoordinator.Int16()
+			}})
 			checks := p.examine()
 			require.Equal(t, want.status, checks[coordinator].Status, checks[coordinator].Detail)
 			require.Regexp(t, want.detail, checks[coordinator].Detail)
