@@ -25,7 +25,8 @@ const reconnectBound = 5 * time.Second
 // answer within 5 s. Call it after an error for which IsReadOnly is true, or while you wait for the database to return.
 //
 // It first closes idle connections to read-only or silent servers, so that the pool connects to the server that has the address
-// by then. That takes up to 3 s.
+// by then. That takes up to 3 s. While the server stays read-only, the pool's connections are replaced only every 2 s, so that reads
+// keep their speed. So Reconnect can still fail for 2 s after the address has moved.
 func Reconnect(ctx context.Context, db *sql.DB) error {
 	reconnect(ctx, db)
 	ctx, cancel := context.WithTimeout(ctx, reconnectBound)
@@ -53,7 +54,13 @@ func Reconnect(ctx context.Context, db *sql.DB) error {
 func reconnect(ctx context.Context, db *sql.DB) {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.Grace)
 	defer cancel()
-	postgres.EachIdle(ctx, db, func(c *sql.Conn) error { return writable(ctx, c) })
+	postgres.EachIdle(ctx, db, func(c *sql.Conn) error {
+		err := writable(ctx, c)
+		if errors.Is(err, errReadOnly) && !postgres.MayLeave(db) {
+			return nil
+		}
+		return err
+	})
 }
 
 // writable returns an error if the connection cannot be used for writing.

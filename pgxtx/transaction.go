@@ -73,7 +73,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	deserted := scope.End()
 	if err != nil {
 		if readOnly && postgres.ReadOnly(err) { // later connections may reach the primary
-			pool.Reset()
+			postgres.Renew(pool)
 		}
 		return nesting.Explain(scope, err)
 	}

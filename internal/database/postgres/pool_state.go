@@ -13,6 +13,9 @@ import (
 // poolStates is global, so that a pool's driver and isolation level are logged once, and JoinTx needs no second connection.
 var poolStates attachment.Map[sql.DB, *PoolState]
 
+// renewals is global, because pgxtx.Join gets only the pgx pool, and no connection of that pool outlasts a renewal.
+var renewals attachment.Map[pgxpool.Pool, *renewal]
+
 // PoolState is what all users of a pool know about it. It is safe for concurrent use.
 type PoolState struct {
 	// Database is the pool's last answer to the question which database it reaches, or nil.
@@ -23,8 +26,9 @@ type PoolState struct {
 	levelAsked, driverReported atomic.Bool
 	checkingIdle               atomic.Bool
 
-	behind *pgxpool.Pool // nil unless the sql.DB comes from OpenOn
-	waited atomic.Int64  // see timedConnector
+	behind  *pgxpool.Pool // nil unless the sql.DB comes from OpenOn
+	waited  atomic.Int64  // see timedConnector
+	renewal renewal       // unused if behind is set
 }
 
 // StateOf returns the same PoolState for all users of db.
@@ -34,4 +38,9 @@ func StateOf(db *sql.DB) *PoolState {
 		state, _ = poolStates.LoadOrStore(db, &PoolState{})
 	}
 	return state
+}
+
+func renewalOf(pool *pgxpool.Pool) *renewal {
+	r, _ := renewals.LoadOrStore(pool, &renewal{})
+	return r
 }

@@ -1,7 +1,8 @@
 package postgres
 
 // After a switchover, the database's name can lead to the standby for some seconds. Connections that open then are healthy, so a busy
-// pool would keep them for ever. A refused write therefore closes them. A pool that only reads from a standby keeps its connections.
+// pool would keep them for ever. A refused write therefore closes them, as often as the pool's renewal allows. A pool that only
+// reads from a standby keeps its connections.
 
 import (
 	"context"
@@ -21,11 +22,11 @@ func OnReadOnlyServer(conn *pgconn.PgConn) bool {
 	return conn.ParameterStatus("in_hot_standby") == "on" || conn.ParameterStatus("default_transaction_read_only") == "on"
 }
 
-// LeaveServer closes a connection whose server refuses writes. If db has a pgx pool behind it, the other connections of that pool close
-// as soon as they are idle.
+// LeaveServer closes a connection whose server refuses writes, if MayLeave agrees.
 func LeaveServer(db *sql.DB, conn *sql.Conn) {
-	resetPool(db)
-	Discard(conn)
+	if MayLeave(db) {
+		Discard(conn)
+	}
 }
 
 // LeaveIfReadOnly is LeaveServer for a transaction that has failed with err. h may be nil: on lib/pq, a standby refuses BEGIN itself.
@@ -34,8 +35,7 @@ func (h *Held) LeaveIfReadOnly(err error) {
 		return
 	}
 	_ = h.Raw(func(raw any) error { // fails only if the transaction has lost its connection
-		if OnReadOnlyServer(PGX(raw).PgConn()) {
-			resetPool(h.db)
+		if OnReadOnlyServer(PGX(raw).PgConn()) && MayLeave(h.db) {
 			closePGX(raw)
 			h.left.Store(true)
 		}
@@ -43,14 +43,13 @@ func (h *Held) LeaveIfReadOnly(err error) {
 	})
 }
 
-func resetPool(db *sql.DB) {
-	if behind := StateOf(db).behind; behind != nil {
-		behind.Reset()
-	}
-}
-
-// refusedKey marks a connection on which a read-only server has refused a write.
-const refusedKey = "millrace.refused_write"
+// Keys in the custom data of a service pool's connection.
+const (
+	// refusedKey marks a connection on which a read-only server has refused a write, and which its pool will close.
+	refusedKey = "millrace.refused_write"
+	// loginKey has the time of the login.
+	loginKey = "millrace.login"
+)
 
 // maxReuse is the lifetime of a sql.DB's connections from the handover of a marked connection until that connection closes.
 const maxReuse = 10 * time.Millisecond
@@ -96,11 +95,17 @@ func (h *handovers) count(change int) {
 func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
 	var opened atomic.Pointer[pgxpool.Pool] // the pool can connect before its constructor returns
 	config = config.Copy()
+	config.ConnConfig.AfterConnect = func(_ context.Context, conn *pgconn.PgConn) error {
+		conn.CustomData()[loginKey] = time.Now()
+		return nil
+	}
 	staysOpen := config.ConnConfig.OnPgError
 	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
 		if pool := opened.Load(); pool != nil && ReadOnly(err) && OnReadOnlyServer(conn) {
-			pool.Reset()
-			conn.CustomData()[refusedKey] = true
+			login, _ := conn.CustomData()[loginKey].(time.Time)
+			if renewPGX(pool).beganAfter(login) {
+				conn.CustomData()[refusedKey] = true
+			}
 		}
 		return staysOpen(conn, err)
 	}
