@@ -11,7 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 // Problem is one mistake in the configuration. It quotes the value, unless that may be a secret.
@@ -111,7 +111,7 @@ func databaseURL(value any) string {
 	if text == "" {
 		return ""
 	}
-	if _, err := usertext.DatabaseURL(text); err != nil {
+	if _, err := connstring.Setting(text); err != nil {
 		return err.Error()
 	}
 	return ""

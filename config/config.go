@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 // Config is the whole configuration of the command. After Load has succeeded, every field is valid and has its default filled in.
@@ -199,7 +199,7 @@ func redactURL(text string) string {
 	if text == "" {
 		return ""
 	}
-	parsed, err := usertext.DatabaseURL(text)
+	parsed, err := connstring.Setting(text)
 	if err != nil || parsed.Host == "" || misplaced(parsed) {
 		return redacted
 	}

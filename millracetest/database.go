@@ -9,7 +9,6 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/migrations"
 )
 
@@ -31,7 +31,7 @@ var roundsSQL string
 
 // server creates and drops the databases of tests.
 type server struct {
-	address url.URL
+	address connstring.Address
 	admin   *sql.DB
 }
 
@@ -41,11 +41,10 @@ func findServer(address string) (s server, err error) {
 			return s, err
 		}
 	}
-	parsed, err := url.Parse(address)
-	if err != nil || parsed.Scheme != "postgres" && parsed.Scheme != "postgresql" { // err would repeat the password
-		return s, fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable)
+	s.address, err = connstring.PGX.Parse(address)
+	if err != nil || !s.address.IsURL() {
+		return s, errors.Join(fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable), err)
 	}
-	s.address = *parsed
 	if s.admin, err = postgres.OpenDB("pgx/v5", address); err == nil {
 		s.admin.SetMaxIdleConns(0) // it is idle during the whole test
 	}
@@ -61,15 +60,7 @@ func explainRefusal(err error) error {
 		"lower -parallel and -p of go test, or raise the server's limit, such as max_connections", postgres.Message(err), connections)
 }
 
-// urlOf removes the parameters that would override the path, or a test would run in the database that they name.
-func (s server) urlOf(database string) string {
-	address := s.address
-	address.Path = "/" + database
-	address.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(address.RawQuery, "&"), func(parameter string) bool {
-		return strings.HasPrefix(parameter, "dbname=") || strings.HasPrefix(parameter, "database=")
-	}), "&")
-	return address.String()
-}
+func (s server) urlOf(database string) string { return s.address.WithDatabase(database).Encode() }
 
 // create copies a template and returns the name of the copy.
 func (s server) create(ctx context.Context, template string) (string, error) {
@@ -99,7 +90,7 @@ func (s server) template(ctx context.Context, schema string) (name string, err e
 	if err != nil {
 		return "", err
 	}
-	name = fmt.Sprintf("millracetest_template_%.12x", sha256.Sum256([]byte(s.address.User.Username()+script+roundsSQL)))
+	name = fmt.Sprintf("millracetest_template_%.12x", sha256.Sum256([]byte(s.address.User()+script+roundsSQL)))
 	migrating.Lock()
 	defer migrating.Unlock()
 	if found, err := s.has(ctx, name); found || err != nil {

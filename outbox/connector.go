@@ -12,7 +12,7 @@ import (
 type ConnectorConfig struct {
 	// URL is a connection string of lib/pq, pgx or pgxpool. It may also list several hosts with their ports, and have libpq's parameters
 	// keepalives, keepalives_idle, keepalives_interval, keepalives_count, tcp_user_timeout and channel_binding. gssencmode may be
-	// disable or prefer. Errors never repeat the string.
+	// disable or prefer. Errors never repeat the string or a part of its password.
 	//
 	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work
 	// like binary_parameters=yes.
@@ -25,7 +25,7 @@ type ConnectorConfig struct {
 
 // Validate returns an error if URL cannot be parsed.
 func (c ConnectorConfig) Validate() error {
-	if _, err := postgres.ParsePQ(c.URL); err != nil {
+	if _, err := postgres.ParsePQ(c.URL, postgres.DriversDialect(c.URL)); err != nil {
 		return fmt.Errorf("URL: %w", err)
 	}
 	return nil
@@ -46,5 +46,5 @@ func NewConnector(config ConnectorConfig) (driver.Connector, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("outbox: invalid ConnectorConfig: %w", err)
 	}
-	return postgres.Connector{Address: config.URL, Login: config.ReadLogin}, nil
+	return postgres.Connector{Address: config.URL, Dialect: postgres.DriversDialect(config.URL), Login: config.ReadLogin}, nil
 }

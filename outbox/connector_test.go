@@ -2,6 +2,7 @@ package outbox_test
 
 import (
 	"database/sql"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,4 +35,15 @@ func TestOneURLServesTheConnectorAndTheListener(t *testing.T) {
 			require.Eventually(t, func() bool { return listeners(t, db) == 1 }, 30*time.Second, 10*time.Millisecond)
 		})
 	}
+}
+
+func TestAFailingDirectURLLogsNoPartOfItsPassword(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	log := &testkit.Log{}
+	split := strings.Replace(dsn, "?", "kV9wX2@127.0.0.1/shop?", 1) // as if the password had an @ and a /
+	s, err := outbox.NewSubscriber(db, outbox.SubscriberConfig{DirectURL: split}, log)
+	subscribe(t, s, err)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "percent-encode") }, 30*time.Second, 10*time.Millisecond)
+	testkit.NoPartOf(t, "kV9wX2", log.String())
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
@@ -33,6 +34,8 @@ const (
 // Open connects to PostgreSQL and returns a pipeline with the settings that a service should have. Give your router the pipeline's
 // [Pipeline.Subscriber] and [Pipeline.Middleware]. A service without a router calls [Pipeline.Consume] instead. Then call
 // [Pipeline.Serve]. ctx limits only this call. With a nil logger, the pipeline logs through slog's default.
+//
+// databaseURL is a URL or a list of keys and values, as pgx reads them. No error or log has a part of its password.
 //
 // Open fails if the database does not answer, lacks a migration or has stored another broker. If the server allows no more connections,
 // Open logs that, and waits up to a minute for one. It differs from New in these defaults:
@@ -111,7 +114,7 @@ func openPool(ctx context.Context, databaseURL string, room *roomWait) (pool *pg
 	}
 	err = room.try(ctx, func(ctx context.Context) (err error) {
 		pooled, err = behindPooler(ctx, pool) // the pool keeps that connection, which may be the server's last
-		return postgres.ExplainRefusal(err)
+		return postgres.ExplainRefusal(postgres.HideLogin(databaseURL, connstring.PGX, err))
 	})
 	if err != nil {
 		pool.Close()

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 // connectTimeout limits the login at each host, unless the address sets connect_timeout.
@@ -28,9 +29,26 @@ var ErrAddress = errors.New("the connection string can not be used")
 
 var errUnparsed = fmt.Errorf("%w: it can not be parsed, or names a file that can not be read", ErrAddress)
 
+// parse gives the address to a driver's parser in a spelling that it cannot misread. That parser's errors must not quote a password.
+func parse[Config any](address string, dialect connstring.Dialect, byDriver func(string) (Config, error)) (config Config, err error) {
+	parsed, err := dialect.Parse(address)
+	if err != nil {
+		return config, fmt.Errorf("%w: it can not be parsed: %w", ErrAddress, err)
+	}
+	config, err = byDriver(parsed.Encode())
+	if err != nil && parsed.Doubt != nil {
+		return config, fmt.Errorf("%w: %w", errUnparsed, parsed.Doubt)
+	}
+	return config, err
+}
+
 // ParsePQ parses a connection string for lib/pq. It leaves out the parameters that tune pgx and its pool.
-func ParsePQ(address string) (pq.Config, error) {
-	config, err := pq.NewConfig(splitHosts(address))
+func ParsePQ(address string, dialect connstring.Dialect) (pq.Config, error) {
+	return parse(address, dialect, configForPQ)
+}
+
+func configForPQ(address string) (pq.Config, error) {
+	config, err := pq.NewConfig(address)
 	switch {
 	case err == nil:
 		config = config.Clone()
@@ -63,9 +81,17 @@ func needsPGX(config pq.Config) bool {
 		[]string{"require_auth", "sslcertmode", "sslpassword", "servicefile"}, func(name string) bool { return config.Runtime[name] != "" })
 }
 
+// DriversDialect returns the dialect of the driver that Connector uses for the address.
+func DriversDialect(address string) connstring.Dialect {
+	if config, err := ParsePQ(address, connstring.PQ); err == nil && needsPGX(config) {
+		return connstring.PGX
+	}
+	return connstring.PQ
+}
+
 // PlainPQ returns lib/pq's own connector, for a caller that sets the dialer. It ignores the parameters that describe a dialer.
 func PlainPQ(address string) (*pq.Connector, error) {
-	config, err := ParsePQ(address)
+	config, err := ParsePQ(address, connstring.PQ)
 	if err == nil {
 		_, err = takeClientParameters(config.Runtime)
 	}
@@ -83,49 +109,28 @@ func OpenDB(driver, address string) (*sql.DB, error) {
 		if err != nil {
 			return nil, err
 		}
-		return sql.OpenDB(connector), nil
+		return sql.OpenDB(hidingConnector{connector, address, connstring.PQ}), nil
 	case "pgx", "pgx/v5":
 		config, err := ParsePGX(address)
 		if err != nil {
 			return nil, err
 		}
-		return stdlib.OpenDB(*config), nil
+		return sql.OpenDB(hidingConnector{stdlib.GetConnector(*config), address, connstring.PGX}), nil
 	}
 	return sql.Open(driver, address)
 }
 
-// WithDefault adds a parameter to a connection string of either form, unless the string has it. The value must need no quotes.
+// WithDefault adds a parameter to a connection string for pgx, unless the string has it. The value must need no quotes.
 func WithDefault(address, name, value string) string {
-	if !strings.HasPrefix(address, "postgres://") && !strings.HasPrefix(address, "postgresql://") {
-		return name + "=" + value + " " + address // the last value counts
-	}
-	base, query, _ := strings.Cut(address, "?")
-	if strings.Contains("&"+query, "&"+name+"=") {
-		return address
-	}
-	return base + "?" + strings.TrimSuffix(name+"="+value+"&"+query, "&")
-}
-
-// splitHosts moves a URL's list of hosts into the parameters host and port. lib/pq takes "a:1,b:2" for one name.
-func splitHosts(address string) string {
-	parsed, err := url.Parse(address)
-	if err != nil || !strings.Contains(parsed.Host, ",") || !strings.Contains(parsed.Host[:strings.LastIndex(parsed.Host, ",")], ":") {
-		return address
-	}
-	var hosts, ports []string
-	for entry := range strings.SplitSeq(parsed.Host, ",") {
-		one := url.URL{Host: entry}
-		hosts, ports = append(hosts, one.Hostname()), append(ports, cmp.Or(one.Port(), "5432"))
-	}
-	query := parsed.Query()
-	query.Set("host", strings.Join(hosts, ","))
-	query.Set("port", strings.Join(ports, ","))
-	parsed.Host, parsed.Path, parsed.RawQuery = "", cmp.Or(parsed.Path, "/"), query.Encode()
-	return parsed.String()
+	return connstring.PGX.WithDefault(address, name, value)
 }
 
 // ParsePGX parses a connection string for one login with pgx, with the time limits of Connector. It reads the files that the string names.
 func ParsePGX(address string) (*pgx.ConnConfig, error) {
+	return parse(address, connstring.PGX, configForPGX)
+}
+
+func configForPGX(address string) (*pgx.ConnConfig, error) {
 	config, err := pgx.ParseConfig(address)
 	if err != nil {
 		return nil, errUnparsed
@@ -139,6 +144,10 @@ func ParsePGX(address string) (*pgx.ConnConfig, error) {
 
 // ParsePool is ParsePGX for a pool, whose size and time limits the address may set.
 func ParsePool(address string) (*pgxpool.Config, error) {
+	return parse(address, connstring.PGX, configForPool)
+}
+
+func configForPool(address string) (*pgxpool.Config, error) {
 	config, err := pgxpool.ParseConfig(address)
 	if err != nil {
 		return nil, errUnparsed
@@ -155,10 +164,6 @@ func ParsePool(address string) (*pgxpool.Config, error) {
 // adapt makes pgx understand an address that was written for libpq or lib/pq.
 func adapt(config *pgx.ConnConfig) error {
 	maps.DeleteFunc(config.RuntimeParams, ofADriver)
-	// Go's url.Values writes a space as a plus. lib/pq reads it so, and pgx does not.
-	if options := config.RuntimeParams["options"]; strings.HasPrefix(options, "-c+") {
-		config.RuntimeParams["options"] = strings.ReplaceAll(options, "+", " ")
-	}
 	dialer, err := takeClientParameters(config.RuntimeParams)
 	config.DialFunc, config.ConnectTimeout = dialer.DialContext, cmp.Or(config.ConnectTimeout, connectTimeout)
 	return err

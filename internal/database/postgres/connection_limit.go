@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 const (
@@ -41,10 +42,10 @@ func ParseServicePool(address string) (*pgxpool.Config, error) {
 
 // IdleTime returns how long a connection outside the pool may stay unused. The address can set that time.
 func IdleTime(address string) time.Duration {
-	if config, err := pq.NewConfig(splitHosts(address)); err == nil {
-		if idle, err := time.ParseDuration(config.Runtime[idleParameter]); err == nil {
-			return idle
-		}
+	parsed, _ := connstring.PGX.Parse(address) // a malformed address has no parameters
+	text, _ := parsed.Parameter(idleParameter)
+	if idle, err := time.ParseDuration(text); err == nil {
+		return idle
 	}
 	return longestIdle
 }
@@ -87,7 +88,7 @@ var poolerLimit = regexp.MustCompile(`\(max_(client_conn|db_client_connections|u
 
 // IsFull reports whether the server or PgBouncer has refused a connection because of a limit. err may be nil.
 func IsFull(err error) bool {
-	return State(err) == TooManyConnections || Class(err) == ConnectionClass && poolerLimit.MatchString(err.Error())
+	return State(err) == TooManyConnections || Class(err) == ConnectionClass && poolerLimit.MatchString(err.Error()+Message(err))
 }
 
 // ExplainRefusal adds the remedy if the server has refused a connection because of a limit.

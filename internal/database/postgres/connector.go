@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -44,6 +45,7 @@ func (read ReadLogin) Into(ctx context.Context, user, password *string) error {
 // for something that lib/pq lacks, such as channel_binding=require. It reads password files and certificates for each connection.
 type Connector struct {
 	Address  string
+	Dialect  connstring.Dialect
 	Login    ReadLogin
 	Settings map[string]string // of the session
 	Bulk     bool              // for prepared statements with large results
@@ -54,7 +56,7 @@ func (Connector) Driver() driver.Driver { return &pq.Driver{} }
 
 // Connect implements driver.Connector.
 func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
-	config, err := ParsePQ(c.Address)
+	config, err := ParsePQ(c.Address, c.Dialect)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +88,7 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return nil, err
+		return nil, HideLogin(c.Address, c.Dialect, err)
 	}
 	d.connected = true
 	return conn, nil
@@ -94,7 +96,7 @@ func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // connectPGX can require TLS. Without sslmode, lib/pq does so and pgx does not.
 func (c Connector) connectPGX(ctx context.Context, requireTLS bool) (driver.Conn, error) {
-	config, err := ParsePGX(c.Address)
+	config, err := parse(c.Address, c.Dialect, configForPGX)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +107,7 @@ func (c Connector) connectPGX(ctx context.Context, requireTLS bool) (driver.Conn
 		return nil, err
 	}
 	maps.Copy(config.RuntimeParams, c.Settings)
-	return stdlib.GetConnector(*config).Connect(ctx)
+	return hidingConnector{stdlib.GetConnector(*config), c.Address, c.Dialect}.Connect(ctx)
 }
 
 // bulkBuffer is the size of one read from the socket. The driver's 4 KiB would need many system calls for thousands of events.

@@ -14,6 +14,9 @@ import (
 // DescribePeer puts the error of a peer's database into fixed words. It never quotes the error, because drivers quote the parts of an
 // address that they cannot read, and such a part may be the password.
 func DescribePeer(err error) string {
+	if hidden, ok := errors.AsType[*DoubtfulLoginError](err); ok {
+		err = hidden.Cause
+	}
 	errno, refused := errors.AsType[syscall.Errno](err)
 	switch state := State(err); {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrSilent), state == QueryCanceled:

@@ -6,53 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"strings"
 )
-
-var (
-	// freeParameter matches the connection parameters whose values may contain an @.
-	freeParameter = regexp.MustCompile(`[?&](user|password|passfile|dbname|host|options|krb\w+|ssl\w+|\w*application_name)=[^&#]*`)
-	cutPassword   = regexp.MustCompile(`password=[^&]*#`)
-	// oneName matches a database name and parameters in which no port or path follows an @.
-	oneName = regexp.MustCompile(`^/[^/:?#]*(\?\w+=[^/:#]*)?$`)
-
-	errAddress  = errors.New("use postgres://user@host:port/database")
-	errPassword = errors.New("use postgres://user:password@host:port/database, and percent-encode the password and the names: " +
-		"write / as %2F, # as %23, ? as %3F, @ as %40, % as %25 and a space as %20")
-)
-
-// DatabaseURL reads the address of a PostgreSQL database. Host and path of the result are safe to show.
-//
-// A /, ? or # in a password ends the host early. Such an address often still parses, with the password as its port or path.
-// The @ after the host reveals the mistake. If that @ may also belong to a name, the address is valid, but the result has no host
-// and no path.
-func DatabaseURL(text string) (*url.URL, error) {
-	scheme, rest, _ := strings.Cut(text, ":")
-	if scheme = strings.ToLower(scheme); scheme != "postgres" && scheme != "postgresql" {
-		return nil, errAddress
-	}
-	rest = strings.TrimPrefix(rest, "//")
-	doubtful := false
-	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
-		tail := freeParameter.ReplaceAllString(rest[end:], "")
-		at := strings.LastIndexByte(tail, '@')
-		doubtful = at >= 0 && strings.Contains(rest[:end]+tail[:at], ":")
-		if doubtful && !oneName.MatchString(tail) || cutPassword.MatchString(rest) {
-			return nil, errPassword
-		}
-	}
-	parsed, err := url.Parse(text)
-	switch {
-	case err == nil && doubtful:
-		return &url.URL{Scheme: scheme}, nil
-	case err == nil && parsed.Opaque == "":
-		return parsed, nil
-	case strings.Contains(rest, "@"):
-		return nil, errPassword
-	}
-	return nil, errAddress
-}
 
 // Networks reads IP addresses and networks such as 10.0.0.0/8, separated by commas or spaces.
 func Networks(list string) (networks []netip.Prefix, err error) {

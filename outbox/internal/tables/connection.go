@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 const (
@@ -45,10 +46,10 @@ type Direct struct {
 
 // NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
 func NewDirect(address string, login postgres.ReadLogin) (*Direct, error) {
-	if _, err := postgres.ParsePQ(address); err != nil {
+	if _, err := postgres.ParsePQ(address, connstring.PGX); err != nil {
 		return nil, fmt.Errorf("DirectURL: %w", err)
 	}
-	connector := &cuttable{Connector: postgres.Connector{Address: address, Login: login, Bulk: true, Settings: map[string]string{
+	connector := &cuttable{Connector: postgres.Connector{Address: address, Dialect: connstring.PGX, Login: login, Bulk: true, Settings: map[string]string{
 		"plan_cache_mode": "force_generic_plan",
 		"jit":             "off", // compiling takes longer than running
 		// A plan made for an empty table would still scan the whole table when it has millions of rows.

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
@@ -214,10 +215,10 @@ func (l *Listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
 	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-		return nil, connecting.Unwrap() // without user and database
+		err = connecting.Unwrap() // without user and database
 	}
 	if err != nil {
-		return nil, err
+		return nil, postgres.HideLogin(l.config.URL, connstring.PGX, err)
 	}
 	return conn.Hijack()
 }

@@ -7,7 +7,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
@@ -30,7 +30,7 @@ const DialTimeout = 10 * time.Second
 // OpenDatabase opens a pool and checks that the server answers. Errors never show the URL, because it holds the password.
 func OpenDatabase(ctx context.Context, c config.Config) (*sql.DB, error) {
 	address := WithParameters(c.DatabaseURL)
-	parsed, err := postgres.ParsePQ(address)
+	parsed, err := postgres.ParsePQ(address, connstring.PQ)
 	if err != nil {
 		return nil, unopened(err)
 	}
@@ -47,6 +47,12 @@ func OpenDatabase(ctx context.Context, c config.Config) (*sql.DB, error) {
 // unopened returns a usage error if the address is at fault: its login, its database, a parameter or its demands on TLS. Any other
 // error means that the server is unreachable.
 func unopened(err error) error {
+	if hidden, ok := errors.AsType[*postgres.DoubtfulLoginError](err); ok {
+		if errors.Is(unopened(hidden.Cause), errUnreachable) {
+			return fmt.Errorf("PostgreSQL is %w: %w", errUnreachable, postgres.ExplainRefusal(err))
+		}
+		return Usage(fmt.Errorf("database_url: %w", err))
+	}
 	message := postgres.Message(err)
 	switch class := postgres.Class(err); {
 	case class == postgres.AuthorizationClass, class == postgres.DataClass,
@@ -70,41 +76,24 @@ func unopened(err error) error {
 // connect_timeout limits the wait for a server that accepts the connection but never answers. With several hosts it stays unset,
 // so that postgres.Connector skips a silent host sooner.
 func WithParameters(address string) string {
-	parsed, err := url.Parse(address)
-	if err != nil {
-		return address
+	if config, err := postgres.ParsePQ(address, connstring.PQ); err != nil || len(config.Multi) == 0 {
+		address = connstring.PQ.WithDefault(address, "connect_timeout", strconv.Itoa(int(DialTimeout.Seconds())))
 	}
-	query := parsed.Query()
-	defaults := map[string]string{"binary_parameters": "yes"}
-	if config, err := postgres.ParsePQ(address); err != nil || len(config.Multi) == 0 {
-		defaults["connect_timeout"] = strconv.Itoa(int(DialTimeout.Seconds()))
-	}
-	for name, value := range defaults {
-		if !query.Has(name) {
-			query.Set(name, value)
-		}
-	}
-	return withQuery(parsed, query)
+	return connstring.PQ.WithDefault(address, "binary_parameters", "yes")
 }
 
 // ListenURL returns the address for the relay's wake-up connection. pgx opens that connection and by default accepts one without
 // TLS. ListenURL makes it require TLS, as lib/pq does.
 func ListenURL(address string) string {
-	parsed, err := url.Parse(address)
-	if err != nil {
+	parsed, err := connstring.PQ.Parse(address)
+	if err != nil || !parsed.IsURL() {
 		return address
 	}
-	query := parsed.Query()
-	if !query.Has("sslmode") && query.Get("sslrootcert") != "system" && os.Getenv("PGSSLMODE") == "" {
-		query.Set("sslmode", "require")
+	address = parsed.Encode() // a DirectURL has the dialect of pgx
+	if root, _ := parsed.Parameter("sslrootcert"); root == "system" || os.Getenv("PGSSLMODE") != "" {
+		return address
 	}
-	return withQuery(parsed, query)
-}
-
-// withQuery writes a space as %20, because pgx reads a plus as a plus.
-func withQuery(address *url.URL, query url.Values) string {
-	address.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
-	return address.String()
+	return connstring.PGX.WithDefault(address, "sslmode", "require")
 }
 
 // OpenMigrated is like OpenDatabase, but also fails if a migration is pending or rows that relays need are missing.

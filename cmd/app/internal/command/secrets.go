@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -30,7 +31,7 @@ func loginFrom(file string) postgres.ReadLogin {
 		if err != nil {
 			return account{}, err
 		}
-		parsed, err := postgres.ParsePQ(address)
+		parsed, err := postgres.ParsePQ(address, connstring.PQ)
 		return account{parsed.User, parsed.Password}, err
 	}, file)
 	return func(ctx context.Context) (string, string, error) {

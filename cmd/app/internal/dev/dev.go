@@ -25,6 +25,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/migrations"
@@ -115,7 +116,11 @@ func checkLocal(cmd *cobra.Command, c config.Config) error {
 	}
 	const remedy = "is not on this machine: unset %s, or name it with --%s if you mean it"
 	if !cmd.Flags().Changed("database-url") && !usertext.Loopback(net.JoinHostPort(server.Host, "0")) && !strings.HasPrefix(server.Host, "/") {
-		return command.Usage(fmt.Errorf("PostgreSQL at %s "+remedy, server.Host, "MILLRACE_DATABASE_URL", "database-url"))
+		host := server.Host
+		if parsed, err := connstring.PGX.Parse(c.DatabaseURL); err != nil || parsed.Doubt != nil {
+			host = "that address" // its host may be a part of the password
+		}
+		return command.Usage(fmt.Errorf("PostgreSQL at %s "+remedy, host, "MILLRACE_DATABASE_URL", "database-url"))
 	}
 	for _, broker := range c.Kafka.Brokers {
 		if !cmd.Flags().Changed("kafka-brokers") && !usertext.Loopback(broker) {

@@ -9,13 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/relayprocess"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -99,12 +99,11 @@ func on(ctx context.Context, config Config, aggregates int, topics []string, mea
 	for _, topic := range topics {
 		b.topics = append(b.topics, b.topic(topic))
 	}
-	parsed, err := url.Parse(config.DatabaseURL)
+	parsed, err := connstring.PQ.Parse(config.DatabaseURL)
 	if err != nil {
-		return errors.New("database_url: can not be parsed")
+		return fmt.Errorf("database_url: %w", err)
 	}
-	parsed.Path = "/" + b.name
-	b.url = parsed.String()
+	b.url = parsed.WithDatabase(b.name).Encode()
 	defer func() { err = errors.Join(err, b.remove(context.WithoutCancel(ctx))) }()
 	err = b.set(ctx)
 	if err == nil {

@@ -1,0 +1,48 @@
+package postgres
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+
+	"github.com/millrace-go/millrace/internal/format/connstring"
+)
+
+// DoubtfulLoginError is a failed login with an address whose host, database or parameters may be a part of its password. Drivers and
+// servers quote those, so never print Cause.
+type DoubtfulLoginError struct {
+	Cause error
+	doubt error
+}
+
+func (e *DoubtfulLoginError) Error() string {
+	return fmt.Sprintf("no login at the database (%s); the details may quote a part of the password, so they are left out: %s", DescribePeer(e.Cause), e.doubt)
+}
+
+func (e *DoubtfulLoginError) Unwrap() error { return e.Cause }
+
+// HideLogin makes the error of a login with that address safe to print. err may be nil. After one login has succeeded, the address is
+// known to be right, and later errors need no hiding.
+func HideLogin(address string, dialect connstring.Dialect, err error) error {
+	if err == nil {
+		return nil
+	}
+	parsed, malformed := dialect.Parse(address)
+	if doubt := errors.Join(malformed, parsed.Doubt); doubt != nil {
+		return &DoubtfulLoginError{Cause: err, doubt: doubt}
+	}
+	return err
+}
+
+// hidingConnector applies HideLogin to a driver's own connector.
+type hidingConnector struct {
+	driver.Connector
+	address string
+	dialect connstring.Dialect
+}
+
+func (c hidingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	return conn, HideLogin(c.address, c.dialect, err)
+}
