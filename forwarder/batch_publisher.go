@@ -227,6 +227,9 @@ func (p *batchPublisher) forwardOne(b *outbox.Batch, msg *message.Message) (even
 
 // publish sends one event and waits for the result. Only a Producer reports partition and offset. With other publishers, both are -1.
 func (p *batchPublisher) publish(b *outbox.Batch, msg *message.Message) (event.Receipt, error) {
+	if b.Context().Err() != nil { // the lease has ended while a middleware waited or retried
+		return event.Receipt{}, event.ErrNotAttempted
+	}
 	msg, err := p.outgoing(msg)
 	if err != nil {
 		return event.Receipt{}, err

@@ -257,5 +257,6 @@ type Producer interface {
 	// partition. It refuses these messages with event.ErrNotAttempted, also in later calls, until a call has a higher generation.
 	//
 	// ctx ends when the caller loses the right to send. Messages that were not handed to the broker by then are not attempted.
+	// Begin no retry after that, because another relay may have sent newer events of the same keys.
 	Produce(ctx context.Context, topic string, generation uint64, msgs []*message.Message, onResult func(i int, receipt event.Receipt, err error))
 }

@@ -254,6 +254,7 @@ func TestALongOutageUnderLoadParksNothing(t *testing.T) {
 		ids = append(ids, header(record, event.IDKey))
 	}
 	requireAscending(t, ids)
+	requireNewestLast(t, ids)
 	slices.Sort(ids)
 	require.Len(testkit.Promise(t), slices.Compact(ids), int(written.Load()))
 }

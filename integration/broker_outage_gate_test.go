@@ -85,6 +85,7 @@ func TestDeadBrokerParksNothing(t *testing.T) {
 		require.LessOrEqual(testkit.Promise(t), version, last[order]+1, "%s: its predecessor is not there yet", id)
 		last[order] = max(last[order], version)
 	}
+	requireNewestLast(t, s.wire())
 	sum := 0
 	for _, n := range written {
 		sum += n
@@ -157,6 +158,7 @@ func TestAnswersThatComeTooLateLoseNothing(t *testing.T) {
 	s.requireTrueReceipts()
 	wire := s.wire()
 	requireAscending(t, wire)
+	requireNewestLast(t, wire)
 	slices.Sort(wire)
 	require.Len(testkit.Promise(t), slices.Compact(wire), s.count("select count(*) from millrace.outbox"))
 	require.Zero(t, s.count("select count(*) from millrace.outbox_parked"))

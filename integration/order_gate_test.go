@@ -92,6 +92,19 @@ func requireAscending(t *testing.T, ids []string) {
 	}
 }
 
+// requireNewestLast asserts that no old copy follows an order's newest event. That holds unless a relay was frozen.
+func requireNewestLast(t *testing.T, ids []string) {
+	t.Helper()
+	newest, last := map[string]int{}, map[string]int{}
+	for _, id := range ids {
+		order, number, _ := strings.Cut(id, "-v")
+		version, err := strconv.Atoi(number)
+		require.NoError(t, err)
+		newest[order], last[order] = max(newest[order], version), version
+	}
+	require.Equal(testkit.Promise(t), newest, last)
+}
+
 // Forty writers run. Some keep their transaction open for up to two seconds, and some roll back. Without faults, the
 // topic has exactly the committed events, once each.
 func TestRandomWritersAreReadExactlyOnce(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -124,8 +125,23 @@ func (r *repairRun) resend(ctx context.Context, e RepairEvent) error {
 	return r.note(ctx, e)
 }
 
-// publish returns the event's receipt. If ctx ends, it waits a little longer for the answer, to avoid sending the event twice.
+// publish returns the event's receipt. The publisher may try only while the lease lasts, because another process may then continue the
+// repair, and a late copy would follow that process's newer events. So an event that a slow start has left unsent gets a second lease.
 func (r *repairRun) publish(ctx context.Context, record outbox.Record) (event.Receipt, error) {
+	receipt, err := r.publishUnderLease(ctx, record)
+	if errors.Is(err, event.ErrNotAttempted) && r.lease.Left() <= 0 && ctx.Err() == nil {
+		return r.publishUnderLease(ctx, record)
+	}
+	return receipt, err
+}
+
+// publishUnderLease sends the event once. If ctx ends, it waits a little longer for the answer, to avoid sending the event twice.
+func (r *repairRun) publishUnderLease(ctx context.Context, record outbox.Record) (event.Receipt, error) {
+	if err := r.lease.Keep(ctx); err != nil {
+		return event.Receipt{}, err
+	}
+	held, giveUp := context.WithTimeout(context.WithoutCancel(ctx), r.lease.Left())
+	defer giveUp()
 	type result struct {
 		receipt event.Receipt
 		err     error
@@ -133,7 +149,7 @@ func (r *repairRun) publish(ctx context.Context, record outbox.Record) (event.Re
 	done := make(chan result, 1)
 	// The clock gives a generation above any that has failed with this publisher.
 	generation := uint64(time.Now().UnixNano())
-	r.publisher.Produce(ctx, record.Topic, generation, []*message.Message{record.Message},
+	r.publisher.Produce(transport.WithLease(ctx, held.Done()), record.Topic, generation, []*message.Message{record.Message},
 		func(_ int, receipt event.Receipt, err error) { done <- result{receipt, err} })
 	select {
 	case of := <-done:

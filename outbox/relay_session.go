@@ -300,6 +300,7 @@ func (s *session) send(b *engine.Batch) {
 
 // finish abandons unfinished work, releases the shards and leaves the register.
 func (s *session) finish() {
+	s.keeper.expire(nil) // first, because another relay may send as soon as the shards are free
 	select {
 	case <-s.abandon:
 	default:
@@ -323,5 +324,5 @@ func (s *session) contextOf(b *engine.Batch) context.Context {
 	if s.sub.toLog {
 		return tables.Sending{Anchor: s.register.Anchor, Items: b.Items}.Into(s.keeper.lease)
 	}
-	return transport.WithPartitions(s.keeper.lease, b.Partitions)
+	return transport.WithPartitions(transport.WithLease(s.keeper.lease, s.keeper.lease.Done()), b.Partitions)
 }

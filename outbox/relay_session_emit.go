@@ -58,8 +58,7 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, sess *session, b *Batch,
 					b.Report(n, event.Receipt{}, err)
 					return
 				}
-				// A closing router ends ctx at once, but an emitted message should still be finished.
-				msgCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+				msgCtx, cancel := sess.envelopeContext(ctx)
 				msg.SetContext(msgCtx)
 				sent, acked := sess.carry(out, msg)
 				cancel()
@@ -74,6 +73,17 @@ func (s *Subscriber) emitEnvelopes(ctx context.Context, sess *session, b *Batch,
 		})
 	}
 	shards.Wait()
+}
+
+// envelopeContext returns a context that has the values of ctx, and ends with the lease. A closing router ends ctx at once, but an
+// emitted message should still be finished.
+func (s *session) envelopeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(transport.WithLease(context.WithoutCancel(ctx), s.keeper.lease.Done()))
+	unlink := context.AfterFunc(s.keeper.lease, cancel)
+	return ctx, func() {
+		unlink()
+		cancel()
+	}
 }
 
 var errNacked = transport.Unexplained(errors.New("the envelope was not acknowledged"))
@@ -94,6 +104,9 @@ func wrap(topic, id string, payload []byte, metadata map[string]string) (*messag
 
 // carry emits a message and waits for its Ack or Nack. sent is false if no receiver took the message.
 func (s *session) carry(out chan<- *message.Message, msg *message.Message) (sent, acked bool) {
+	if s.keeper.lease.Err() != nil { // the select alone could choose a waiting receiver
+		return false, false
+	}
 	select {
 	case out <- msg:
 	case <-s.closing:

@@ -1,6 +1,7 @@
 // Package transport has what Millrace's publishers and subscribers exchange with their callers beyond Watermill's interfaces:
 //
 //   - the confirmed partitions of a topic, from the relay to the Kafka publisher,
+//   - the [Lease] under which messages may be sent, from the relay or a repair to the Kafka publisher,
 //   - errors that blame neither the event nor the broker, from any publisher to the relay,
 //   - the wait for a consumer group, from the Kafka subscriber to metrics and health checks,
 //   - a [Consumer], from Millrace's router to Millrace's subscribers, and slices in the other direction.

@@ -194,8 +194,7 @@ var bugs = []bug{
 	},
 	{
 		name: "acks=1", what: "what a leader acknowledged dies with it",
-		// The client overwrites the acks of every request with its own setting.
-		edits:     []edit{{"kafka/publisher.go", "kgo.RequiredAcks(kgo.AllISRAcks())", "kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite()"}},
+		edits:     []edit{{"kafka/internal/producer/broker_requests.go", "request.Acks = -1", "request.Acks = 1"}},
 		scenarios: []scenario{in("./kafka", "TestEveryInSyncReplicaIsWaitedFor")},
 	},
 	{

@@ -49,6 +49,9 @@ func (l *Lease) Renew(ctx context.Context, extend func(context.Context) error) e
 // Age returns how much of the lease has passed, at most.
 func (l *Lease) Age() time.Duration { return time.Since(l.asked) }
 
+// Left returns how long the lease lasts without a renewal, at least.
+func (l *Lease) Left() time.Duration { return l.length - l.Age() }
+
 // Wait keeps the lease for the duration d. It returns the error of ctx if ctx ends first.
 func (l *Lease) Wait(ctx context.Context, d time.Duration) error {
 	return l.While(ctx, func(ctx context.Context) error { return cmp.Or(backoff.Sleep(ctx, d), ctx.Err()) })

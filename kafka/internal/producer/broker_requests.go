@@ -9,11 +9,14 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // tierTimeouts keeps a slow partition from delaying the others. The producer has up to three connections to each broker, called tiers.
@@ -57,8 +60,11 @@ type parcel struct {
 	partition int32
 	batch     []byte
 	records   int
+	lease     transport.Lease
+	withheld  bool        // its request was written without it; see produceRequest
 	sent      bool        // it was put into a request, so the broker may have it; guarded by the sender's mutex
 	answer    chan answer // has room for one answer
+	givenUp   atomic.Bool // its send queue has reported a failure, and waits no longer
 }
 
 func (p *parcel) size() int { return parcelOverhead + len(p.topic) + len(p.batch) }
@@ -92,6 +98,7 @@ func (c *brokerSender) deliver(ctx context.Context, p *parcel) (base int64, writ
 		return a.base, mayBeWritten(a.err), a.err
 	default:
 	}
+	p.givenUp.Store(true)
 	if i := slices.Index(c.queue, p); i >= 0 {
 		c.queue = slices.Delete(c.queue, i, i+1)
 	}
@@ -105,7 +112,7 @@ var refusedUnwritten = []error{
 	kerr.CorruptMessage, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidRecord, kerr.InvalidTimestamp,
 	kerr.UnsupportedForMessageFormat, kerr.InvalidTopicException, kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed,
 	kerr.NotEnoughReplicas, kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping,
-	kerr.UnknownProducerID, kerr.ProducerFenced,
+	kerr.UnknownProducerID, kerr.ProducerFenced, errLeaseEnded,
 }
 
 // mayBeWritten says whether the batch may be in the broker's log, or may still get there.
@@ -146,10 +153,9 @@ func (c *brokerSender) send(ctx context.Context, parcels []*parcel, size int) {
 	timeout := c.producer.config.DeliveryTimeout
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	request := kmsg.NewPtrProduceRequest()
+	request := produceRequest{kmsg.NewPtrProduceRequest(), parcels}
 	request.Acks = -1
 	request.TimeoutMillis = int32(min(timeout, tierTimeouts[c.route.tier]).Milliseconds()) //nolint:gosec // bounded
-	request.Topics = requestTopics(parcels)
 
 	// The sender does not retry, because each send queue must look up its leader first.
 	response, err := c.broker.Request(ctx, request)
@@ -160,7 +166,9 @@ func (c *brokerSender) send(ctx context.Context, parcels []*parcel, size int) {
 	}
 	for _, p := range parcels {
 		a := answer{err: err}
-		if err == nil {
+		if p.withheld {
+			a.err = errLeaseEnded
+		} else if err == nil {
 			a = p.find(response.(*kmsg.ProduceResponse))
 		}
 		p.answer <- a

@@ -15,6 +15,7 @@
 //   - TestTooLargeForTheTopicIsFoundByHalving: only the oversized record gets the broker's refusal, and the records before it are
 //     written.
 //   - TestLaneKeepsOrderUnderErrors: the order holds while the broker refuses requests.
+//   - TestNothingIsWrittenAfterItsLeaseHasEnded: no retry and no waiting request outlasts the lease of its relay.
 //   - TestSilentBrokerIsAnErrorAndNotTheEnd: a send ends after DeliveryTimeout, and later sends work.
 //   - TestFrozenFollowerDelaysOnlyItsOwnTopic, with the tag full: a slow topic does not delay the others.
 //

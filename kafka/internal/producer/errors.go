@@ -21,8 +21,11 @@ var (
 		"message.timestamp.after.max.ms and message.timestamp.before.max.ms: %w", event.ErrTopicUnavailable)
 )
 
-// isFinal reports whether the broker refused the batch and would also refuse a retry.
+// isFinal reports whether the batch must not be tried again: its lease has ended, or the broker would also refuse a retry.
 func isFinal(err error) bool {
+	if errors.Is(err, errLeaseEnded) {
+		return true
+	}
 	var refused *kerr.Error
 	return isTooLarge(err) || errors.As(err, &refused) && !refused.Retriable && !isOutOfSequence(err)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // Config has the settings of kafka.PublisherConfig, with their defaults applied, and the functions that package kafka supplies.
@@ -205,6 +206,7 @@ func (p *Producer) items(
 		}
 		it.byClock = it.record.Timestamp.Sub(now).Abs() < time.Minute // a Marshaler may read the clock itself
 		it.record.Context = contextOf(msg)
+		it.lease = transport.LeaseOf(it.record.Context)
 		it.body = bodySize(it.record)
 		it.size = recordSize(it.body)
 		if it.err == nil && batchOverhead+it.size > limit {

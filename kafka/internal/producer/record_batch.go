@@ -12,12 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // item is one message on its way to a partition. If record.Context ends before the item is sent, the item fails.
 type item struct {
 	index    int // its place among the messages of its Publish or Produce call
 	series   series
+	lease    transport.Lease // nil unless a relay or a repair sends it
 	eventID  string
 	record   *kgo.Record
 	body     int   // see bodySize

@@ -101,6 +101,8 @@ func (q *sendQueue) refusal(ctx context.Context, it item) error {
 	switch {
 	case it.record.Context.Err() != nil:
 		return fmt.Errorf("%w: %w", event.ErrNotAttempted, it.record.Context.Err())
+	case it.lease.Ended():
+		return fmt.Errorf("%w: %w", event.ErrNotAttempted, errLeaseEnded)
 	case q.barrier.refuses(it.series):
 		return errBehind
 	case it.err != nil:
@@ -111,12 +113,13 @@ func (q *sendQueue) refusal(ctx context.Context, it item) error {
 	return nil
 }
 
-// chunk returns how many items go into the next batch: at least one.
+// chunk returns how many items go into the next batch: at least one. They have the same lease, because a retry must repeat the whole
+// batch or nothing.
 func (q *sendQueue) chunk(ctx context.Context, items []item) int {
 	bytes := batchOverhead + items[0].size
 	for n, it := range items[1:] {
 		bytes += it.size + laterOverhead
-		if n+1 >= q.destination.producer.config.ChunkSize || bytes > q.chunkBytes || q.refusal(ctx, it) != nil {
+		if n+1 >= q.destination.producer.config.ChunkSize || bytes > q.chunkBytes || it.lease != items[0].lease || q.refusal(ctx, it) != nil {
 			return n + 1
 		}
 	}
@@ -131,7 +134,11 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 	base, n, err := q.append(ctx, chunk)
 	chunk = chunk[:n]
 	err = classify(err, chunk)
-	sends.end(q, err)
+	if errors.Is(err, event.ErrNotAttempted) {
+		sends.end(q, nil) // a withheld batch is no failure of the broker
+	} else {
+		sends.end(q, err)
+	}
 	switch {
 	case err == nil:
 		for i, it := range chunk {
@@ -159,8 +166,8 @@ func (q *sendQueue) sendChunk(ctx context.Context, chunk []item) int {
 }
 
 // append writes the chunk, or its beginning, to the partition as one batch. It returns the offset of the first record, and the number n
-// of items that the result applies to. It retries until the broker accepts or refuses the batch, or DeliveryTimeout ends. A retry keeps
-// its sequence numbers, so the broker writes the batch once.
+// of items that the result applies to. It retries until the broker accepts or refuses the batch, or until DeliveryTimeout or the
+// chunk's lease ends. A retry keeps its sequence numbers, so the broker writes the batch once.
 func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int, err error) {
 	p := q.destination.producer
 	ctx, cancel := context.WithTimeout(ctx, p.config.DeliveryTimeout)
@@ -174,6 +181,7 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 		if base, err = q.try(ctx, b, broker, id); err == nil || isFinal(err) {
 			return false, err
 		}
+		b.failure = err
 		p.sends.explain(q, err)
 		return q.prepareRetry(ctx, b, broker, err)
 	})
@@ -183,6 +191,9 @@ func (q *sendQueue) append(ctx context.Context, chunk []item) (base int64, n int
 	}
 	if len(b.unsure) > 0 {
 		q.identity.abandon()
+	}
+	if errors.Is(err, errLeaseEnded) {
+		return 0, len(chunk), b.abandoned()
 	}
 	if isRecordError(err) { // an earlier, longer try had the same bad record, so it was not written either
 		return 0, b.n, err
@@ -206,6 +217,7 @@ type batch struct {
 	unsure    []int // lengths of the earlier tries that the broker may have written, or may still write
 	searching bool  // the next try repeats a length from unsure, so n must not shrink
 	tier      int   // the connection for the next try, as an index into tierTimeouts
+	failure   error // of the last try that was to be repeated
 }
 
 // fit shortens the batch to the given size, or to one item.
@@ -220,6 +232,10 @@ func (b *batch) fit(room int) {
 
 // try sends the batch once.
 func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte) (int64, error) {
+	lease := b.chunk[0].lease
+	if lease.Ended() {
+		return 0, errLeaseEnded
+	}
 	p, topic := q.destination.producer, q.destination.topic
 	b.tier = max(b.tier, q.destination.firstTier(broker))
 	c, err := p.brokerSender(broker, b.tier)
@@ -235,7 +251,7 @@ func (q *sendQueue) try(ctx context.Context, b *batch, broker int32, id [16]byte
 		b.fit(c.limit.bytes(p.config.MaxRequestBytes) - p.config.overhead(topic))
 	}
 	base, written, err := c.deliver(ctx, &parcel{
-		topic: topic, id: id, partition: q.partition,
+		topic: topic, id: id, partition: q.partition, lease: lease,
 		batch: encodeBatch(b.chunk[:b.n], q.identity, p.config.Compressor), records: b.n,
 		answer: make(chan answer, 1),
 	})

@@ -1,0 +1,56 @@
+//go:build gate
+
+package ledger_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+)
+
+// delaying is a publisher that calls meanwhile before it sends its first event.
+type delaying struct {
+	*kafka.Publisher
+	meanwhile func()
+}
+
+func (p *delaying) Produce(ctx context.Context, topic string, generation uint64, messages []*message.Message, onResult func(int, event.Receipt, error)) {
+	p.meanwhile()
+	p.meanwhile = func() {}
+	p.Publisher.Produce(ctx, topic, generation, messages, onResult)
+}
+
+func TestASlowRepairContinuesOnlyIfNoOtherHasTakenItOver(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]error{"taken over": ledger.ErrRepairLost, "alone": nil} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t, 1)
+			s.changes("o", 1, 2)
+			s.relay()
+			lost := s.wipe(partitionIs(0))
+			config := ledger.Config{Connection: s.connection()}
+			s.run(config)
+
+			slow := &delaying{s.publisher(), func() {
+				testkit.AwaitQuery(t, s.db, true, soon, 50*time.Millisecond, "select lease_until < now() - interval '200 ms' from millrace.ledger_repair")
+				if want != nil {
+					s.repair(config, ledger.RepairRequest{})
+				}
+			}}
+			short := config
+			short.Lease = 3 * time.Second
+			_, err := s.ledger(short).Repair(t.Context(), slow, ledger.RepairRequest{By: operator, PerSecond: 1e6})
+			require.ErrorIs(t, err, want)
+			require.Equal(testkit.Promise(t), map[string]int{lost[0]: 1, lost[1]: 1}, s.copies())
+		})
+	}
+}
