@@ -136,7 +136,7 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 		if !awaits {
 			return nil // Run rolls the probe back
 		}
-		if _, err := tx.ExecContext(ctx, postgres.AwaitStandby(t.schema())); err != nil {
+		if err := postgres.AwaitStandbyIn(ctx, txcontext.Tx{SQL: tx}, t.schema()); err != nil {
 			return err
 		}
 		return postgres.Confirmed(ctx, tx.Commit())

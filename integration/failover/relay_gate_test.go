@@ -38,8 +38,7 @@ func TestAWriterAndAPollingRelayNeedNoPublicRightToWaitForTheStandby(t *testing.
 func TestASweptEventWaitsForTheStandby(t *testing.T) {
 	t.Parallel()
 	pair := newPair(t)
-	sendsNoPhantom(t, pair, testkit.Open(t, "postgres", pair.DSN), outbox.SubscriberConfig{SweepInterval: 50 * time.Millisecond},
-		"insert into millrace.outbox (position, event_id, topic, xid) overriding system value values (1, $1, 'orders', '3')")
+	sendsNoPhantom(t, pair, testkit.Open(t, "postgres", pair.DSN), outbox.SubscriberConfig{SweepInterval: 50 * time.Millisecond}, insertOverlooked)
 }
 
 func TestASwitchoverBlamesNoOtherRelay(t *testing.T) {

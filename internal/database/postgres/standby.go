@@ -5,42 +5,22 @@ package postgres
 //
 //   - Pass the result of a commit through Confirmed before you confirm or acknowledge an event. A claim or a lease must not use it:
 //     its holder has to give back what it has got.
-//   - Commit AwaitStandby before you tell another system about an event that you have only read.
+//   - Call AwaitStandby before you tell another system about an event that you have only read.
 
 import (
 	"context"
-	_ "embed"
 	"fmt"
-
-	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
 
 // hasStandby is {{has_standby}}: this session's durable commits wait for a standby. Patroni changes that while sessions are open.
 // A session with synchronous_commit=local has chosen not to wait, and its standby may not even exist.
 const hasStandby = `(current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local' and not pg_is_in_recovery())`
 
-//go:embed sql/await_standby.sql
-var awaitStandbySQL string
-
 // Confirmed takes the result of a commit that ran under ctx. It replaces a success with an error if ctx has ended, because the driver
 // may then have cancelled the wait for the standby. Treat that error like a lost answer.
 func Confirmed(ctx context.Context, err error) error {
 	if err == nil && ctx.Err() != nil {
 		return fmt.Errorf("the context ended during COMMIT, so a synchronous standby may lack the transaction: %w", ctx.Err())
-	}
-	return err
-}
-
-// AwaitStandby returns a statement that makes its transaction's commit wait until the synchronous standby has all earlier commits.
-// The statement changes no row. Run it on the server that you have read from.
-func AwaitStandby(schema string) string { return Statement(awaitStandbySQL, schema) }
-
-// AwaitStandbyIn runs the statement of AwaitStandby in a transaction of either driver.
-func AwaitStandbyIn(ctx context.Context, tx txcontext.Tx, schema string) (err error) {
-	if tx.Native != nil {
-		_, err = tx.Native.Exec(ctx, AwaitStandby(schema))
-	} else {
-		_, err = tx.SQL.ExecContext(ctx, AwaitStandby(schema))
 	}
 	return err
 }

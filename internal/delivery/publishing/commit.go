@@ -157,7 +157,7 @@ func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) {
 		// That try may have committed only on the primary: if its statement was cancelled or its session killed, it stopped waiting for
 		// the synchronous standby. So wait for the standby before reporting success.
-		_, err = c.session.Exec(ctx, postgres.AwaitStandby(c.schema))
+		_, err = postgres.AwaitStandby(ctx, c.session.Conn, c.schema, "")
 	}
 	if err = postgres.Confirmed(ctx, err); err == nil {
 		return nil

@@ -19,7 +19,8 @@ const (
 	// directPause is how long the direct connection stays unused after a failure.
 	directPause = 10 * time.Second
 
-	// writePause is how long it only reads after a write has failed. Its role may lack the rights, and the server logs each try.
+	// writePause is how long it makes no write, or no wait for the standby, after one has failed. Its role may lack the rights, and the
+	// server logs each try.
 	writePause = 10 * time.Minute
 )
 
@@ -40,6 +41,7 @@ type Direct struct {
 	statements map[string]*sql.Stmt
 	again      time.Time // not to be used before
 	writeAgain time.Time
+	waitAgain  time.Time
 	found      time.Time // when a read has last found events
 	resting    bool
 }
@@ -120,6 +122,29 @@ func (d *Direct) write(ctx context.Context, query string, args []any, row func(p
 		return false, true
 	}
 	return true, true
+}
+
+// wait runs a wait for the standby. It returns false if the caller should use the pool.
+func (d *Direct) wait(ctx context.Context, run func(context.Context, *sql.Conn) error) bool {
+	if d == nil || !d.mayWait() {
+		return false
+	}
+	err := postgres.OnConn(ctx, d.db, run)
+	if postgres.State(err) == postgres.InsufficientPrivilege { // the connection can still read
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.waitAgain = time.Now().Add(writePause)
+	} else if err != nil {
+		d.failed()
+	}
+	return err == nil
+}
+
+func (d *Direct) mayWait() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	return !d.resting && !now.Before(d.again) && !now.Before(d.waitAgain)
 }
 
 func (d *Direct) mayWrite() bool {

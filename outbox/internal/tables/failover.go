@@ -2,6 +2,7 @@ package tables
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 
@@ -22,12 +23,23 @@ const (
 
 // AwaitStandby returns once the synchronous standby has every event that was read so far. It returns ErrAnchor if another primary
 // answers, because that one may lack those events.
+//
+// It prefers the relay's own connection, because the pool can have a long queue. But only a real wait counts there: that connection can
+// have another role or other settings than the one that has read the events.
 func (r Reader) AwaitStandby(ctx context.Context) error {
-	_, err := postgres.Exec(ctx, r.db, r.awaitStandby)
+	var waited bool
+	wait := func(ctx context.Context, conn *sql.Conn) (err error) {
+		waited, err = postgres.AwaitStandby(ctx, conn, r.schema, requireAnchor(r.schema, r.anchor))
+		return postgres.Confirmed(ctx, err)
+	}
+	if r.direct.wait(ctx, wait) && waited {
+		return nil
+	}
+	err := postgres.OnConn(ctx, r.db, wait)
 	if postgres.State(err) == postgres.WrongAnchor {
 		return ErrAnchor
 	}
-	if err = postgres.Confirmed(ctx, err); err != nil {
+	if err != nil {
 		return fmt.Errorf("wait for the synchronous standby: %w", err)
 	}
 	return nil

@@ -55,16 +55,14 @@ type Reader struct {
 	recent      string
 	function    *recentFunction
 	anchor      string
-
-	awaitStandby string
+	schema      string
 }
 
 // NewReader returns a Reader whose reads fail with ErrAnchor if the database has another anchor. own may be nil.
 func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 	return Reader{db: db, direct: own, query: loadSQL(readSQL+standbyRow, schema), late: loadSQL(readLateSQL+standbyRow, schema),
 		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL+standbyRow, schema),
-		function: &recentFunction{call: loadSQL(callRecentSQL+standbyRow, schema)}, anchor: anchor,
-		awaitStandby: requireAnchor(schema, anchor) + postgres.AwaitStandby(schema)}
+		function: &recentFunction{call: loadSQL(callRecentSQL+standbyRow, schema)}, anchor: anchor, schema: schema}
 }
 
 // Plan returns a function that runs the read p. An ordinary read returns new and late events. If p has a DrainSnapshot, the read returns

@@ -52,7 +52,7 @@ func (e *examination) tryStandby(ctx context.Context, names string) ([]Check, er
 	defer conn.Close()
 	waiting, cancel := context.WithTimeout(ctx, standbyPatience)
 	defer cancel()
-	_, err = conn.ExecContext(waiting, postgres.AwaitStandby(e.config.Schema))
+	_, err = postgres.AwaitStandby(waiting, conn, e.config.Schema, "")
 	switch err = postgres.Confirmed(waiting, err); {
 	case err == nil:
 		return []Check{ok(failoverCheck, "commits wait for a synchronous standby")}, nil

@@ -1,29 +1,13 @@
--- Makes this transaction's commit wait until the synchronous standby has all earlier commits.
---
--- PostgreSQL waits only if the transaction has an id and has written WAL (RecordTransactionCommit). So this makes one write and rolls
--- it back, which also hides it from logical decoding. It tries three writes in order, and stops at the first that the role may make.
+-- Chooses the write with which this session can wait for the synchronous standby. await_standby.go has the writes.
 -- Every role may emit a message, even in a read-only transaction. Where that right is revoked, the others serve a writer and a relay.
-do $$
-declare
-  write text;
-begin
-  if not {{has_standby}} then
-    return;
-  end if;
-  perform set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off';
-  foreach write in array array[
-    $w$ select pg_logical_emit_message(true, 'millrace', '') $w$,
-    $w$ insert into {{schema}}.outbox (event_id, topic) values (gen_random_uuid(), 'lookup') $w$,
-    $w$ select from {{schema}}.outbox_shard limit 1 for key share $w$]
-  loop
-    begin
-      execute write;
-      raise no_data_found;
-    exception
-      when no_data_found then return;
-      when insufficient_privilege or read_only_sql_transaction then continue;
-    end;
-  end loop;
-  raise insufficient_privilege using message = 'to wait for the standby, this role needs the right to execute pg_logical_emit_message';
+-- A role that may make none gets the message too, so that the server's refusal names the missing right.
+-- One row: the name of the write, or '' if commits wait for no standby.
+select case
+  when not {{has_standby}} then ''
+  when has_function_privilege(coalesce(to_regprocedure('pg_logical_emit_message(boolean, text, text, boolean)'), -- from PostgreSQL 17
+                                       to_regprocedure('pg_logical_emit_message(boolean, text, text)')), 'execute') then 'message'
+  when current_setting('transaction_read_only')::boolean then 'message'
+  when has_column_privilege('{{schema}}.outbox'::text, 'event_id', 'insert') then 'event'
+  when has_any_column_privilege('{{schema}}.outbox_shard'::text, 'update') then 'lock'
+  else 'message'
 end
-$$
