@@ -5,7 +5,6 @@ package failover_test
 import (
 	"context"
 	"database/sql"
-	"encoding/binary"
 	"net"
 	"sync/atomic"
 	"syscall"
@@ -16,14 +15,13 @@ import (
 	wforwarder "github.com/ThreeDotsLabs/watermill/components/forwarder"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// route is one relay's way to Kafka. While it is down, no produce request gets through.
+// route is one relay's way to Kafka. While it is down, no request gets through.
 type route struct{ down, tried atomic.Bool }
 
 func (r *route) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -40,7 +38,7 @@ type routed struct {
 }
 
 func (c routed) Write(request []byte) (int, error) {
-	if c.route.down.Load() && kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.Produce {
+	if c.route.down.Load() {
 		c.route.tried.Store(true)
 		return 0, syscall.ECONNRESET
 	}
@@ -50,6 +48,7 @@ func (c routed) Write(request []byte) (int, error) {
 // Compaction keeps a key's last record, and a reader without an inbox ends with it.
 func TestAfterAnOutageEachKeysLastRecordIsItsNewestEvent(t *testing.T) {
 	t.Parallel()
+	testkit.AsInReadme(t)
 	type starter func(*testing.T, *sql.DB, *kafka.Publisher, outbox.SubscriberConfig) (stats func() outbox.Stats)
 	batches := func(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
 		return startRelay(t, db, p, config).Stats
@@ -77,7 +76,7 @@ func TestAfterAnOutageEachKeysLastRecordIsItsNewestEvent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			db, brokers := oneShard(t), clusterNamed(t, "own").ListenAddrs()
+			db, brokers := testkit.Migrated(t), clusterNamed(t, "own").ListenAddrs()
 			write := func(state string) {
 				testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
 					select key || $1::text, 'orders', key, convert_to($1::text, 'UTF8') from unnest(array['a', 'b', 'c']) key`, state)
