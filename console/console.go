@@ -106,6 +106,7 @@ type route struct {
 	title    string
 	live     bool // the page updates by itself
 	changes  bool // it takes POST
+	private  bool // it only reads, but takes POST to keep its form out of the address
 }
 
 func (c *console) newRoutes() map[string]route {
@@ -115,6 +116,7 @@ func (c *console) newRoutes() map[string]route {
 		"replay":         {needs: Viewer, fill: c.replayPage, template: "replay", title: "Replay", live: true},
 		"event":          {needs: Viewer, fill: c.withPeers(c.event), template: "event", title: "Event", live: true},
 		"search":         {needs: Viewer, fill: c.search, template: "search", title: "Events"},
+		"payloads":       {needs: Viewer, fill: c.searchPayloads, template: "payloads", title: "Events", private: true},
 		"outbox":         {needs: Viewer, fill: c.outbox, template: "outbox", title: "Outbox and relays", live: true},
 		"consumers":      {needs: Viewer, fill: c.withPeers(c.consumers), template: "consumers", title: "Consumers", live: true},
 		"reconciliation": {needs: Viewer, fill: c.reconciliation, template: "reconciliation", title: "Reconciliation and retention", live: true},
@@ -252,7 +254,7 @@ func (c *console) protect(h http.Header) {
 // admit checks a request against its route and reads its form.
 func (c *console) admit(w http.ResponseWriter, r *http.Request, to route, p *page) error {
 	methods := []string{http.MethodGet, http.MethodHead}
-	if to.changes {
+	if to.changes || to.private {
 		methods = append(methods, http.MethodPost)
 	}
 	switch {

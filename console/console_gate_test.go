@@ -184,7 +184,7 @@ func TestEveryRouteHasARule(t *testing.T) {
 	reads := append(strings.Fields("failures replay event search outbox consumers reconciliation retention jobs audit console.css console.js icon.svg"), "")
 	changes := strings.Fields(`dlq-set-aside dlq-replay dlq-retry dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
 		outbox-retry outbox-skip outbox-discard reconcile-repair reconcile-explain job-stop job-cancel consumer-pause consumer-resume timers-cancel calls-record`)
-	require.ElementsMatch(t, slices.Concat(reads, changes), console.Routes(s.handler), "decide here who may use each route")
+	require.ElementsMatch(t, slices.Concat(reads, changes, []string{"payloads"}), console.Routes(s.handler), "decide here who may use each route")
 	const form = "confirm=2&reason=why&to=bob&name=orders"
 	for _, name := range console.Routes(s.handler) {
 		for _, role := range []console.Role{"", "admin"} {

@@ -3,8 +3,8 @@ package console
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"regexp"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/prose"
@@ -39,15 +40,14 @@ type searchPage struct {
 
 	InPeers []string // ids, if the own database has no match
 	Unknown []peers.Status
+
+	InPayloads string // the text for which the page offers a search of payloads
 }
 
-type foundEvent struct {
-	ID, Topic, Type, Aggregate, State string
-	Tenant, Key                       string
-	Version                           int64
-	At                                time.Time
-	Consumers, States                 pq.StringArray
-}
+type foundEvent struct{ inspection.Event }
+
+// AnyKey returns the event's key, or else its record's.
+func (e foundEvent) AnyKey() string { return cmp.Or(string(e.Key), string(e.RecordKey)) }
 
 // DeadLetterRecord reports whether the event is the copy of a failed event for its dead-letter topic.
 func (e foundEvent) DeadLetterRecord() bool { return strings.HasPrefix(e.ID, header.DeadLetterPrefix) }
@@ -80,6 +80,9 @@ func (c *console) search(ctx context.Context, p *page) error {
 		if !listed && by == "" && !slices.ContainsFunc(v.Events, func(e foundEvent) bool { return strings.EqualFold(e.ID, text) }) {
 			s.addStarting(ctx)
 		}
+		if !listed && by == "" && p.Contents {
+			v.InPayloads = text
+		}
 		v.Heading = cmp.Or(v.Heading, prose.Count(len(v.Events), "event")+" for “"+text+"”")
 	})
 	if len(v.Events) == 1 && by == "" && strings.EqualFold(v.Events[0].ID, text) {
@@ -105,12 +108,19 @@ func (c *console) search(ctx context.Context, p *page) error {
 func (c *console) searchCustomer(ctx context.Context, p *page, v *searchPage, wanted inspection.Headers, before int64) error {
 	var next int64
 	err := c.read(ctx, func(r *reader) {
-		v.Events = r.describe(ctx, r.ids(func(find inspection.Search) (ids []string, err error) {
+		ids := r.ids(func(find inspection.Search) (ids []string, err error) {
 			ids, next, err = find.Having(ctx, wanted, before, pageRows)
 			return ids, err
-		}), true)
-		if next > 0 {
-			r.Row(ctx, r.File("search_reached"), []any{next}, &v.Reached)
+		})
+		if before == math.MaxInt64 {
+			ids = append(ids, r.failed(ctx, inspection.Clues{}, customerFilter(wanted))...)
+		}
+		v.Events = r.describe(ctx, ids, true)
+		slices.SortStableFunc(v.Events, func(a, b foundEvent) int { return inspection.NewestFirst(a.Event, b.Event) })
+		if next > 0 && r.Err == nil {
+			var unread inspection.Unread
+			unread, r.Err = r.search().Below(ctx, next)
+			v.Reached = unread.At
 		}
 	})
 	if err != nil {
@@ -122,6 +132,13 @@ func (c *console) searchCustomer(ctx context.Context, p *page, v *searchPage, wa
 	}
 	v.OtherStates, err = c.otherStates(ctx, p, inbox.Filter{Tenant: wanted.Tenant, Key: wanted.Key, EventType: wanted.Type})
 	return err
+}
+
+// customerFilter selects the events of a tenant, key and type.
+func customerFilter(wanted inspection.Headers) inspection.Filter {
+	metadata := map[string]string{event.TenantKey: wanted.Tenant, event.PartitionKeyKey: wanted.Key}
+	maps.DeleteFunc(metadata, func(_, value string) bool { return value == "" })
+	return inspection.Filter{Type: wanted.Type, Metadata: metadata}
 }
 
 // offer is a link that continues a search.
@@ -167,8 +184,6 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 			s.page.More = "millrace event search --limit 10000 --aggregate " + usertext.ShellWord(s.text)
 		}
 		ids = append(ids, s.text, p.Query.Get("q"), strings.ToLower(s.text))
-		content := sql.NullString{String: s.text, Valid: p.Contents}
-		ids = append(ids, reading.Rows(ctx, s.Reader, s.File("search_failed"), reading.Column[string], s.text, content, wanted.Trace, pageRows)...)
 	case "id":
 		ids = s.starting(ctx)
 	case "cause":
@@ -177,12 +192,21 @@ func (s searcher) find(ctx context.Context, by string, p *page) (ids []string) {
 			ids = s.ids(func(find inspection.Search) ([]string, error) { return find.Caused(ctx, s.text, pageRows) })
 		}
 	}
+	clues := inspection.Clues{Trace: wanted.Trace, Correlation: wanted.Correlation, Cause: wanted.Cause, UUID: wanted.UUID}
+	if by == "" {
+		clues.Aggregate = s.text
+	}
 	var next int64
 	if p.Contents && (by == "" || by == "key") {
+		clues.Key = s.text
 		var found pq.StringArray
 		s.Row(ctx, s.File("search_key"), []any{s.text, s.before, pageRows}, &found, &next)
 		ids = append(ids, found...)
 		s.continueAt(next, "key")
+	}
+	if clues != (inspection.Clues{}) && s.before == math.MaxInt64 {
+		clues.Own = true // the steps through the outbox may reach an old dead letter only after many clicks
+		ids = append(ids, s.failed(ctx, clues, inspection.Filter{})...)
 	}
 	if wanted != (inspection.Headers{}) {
 		ids = append(ids, s.ids(func(find inspection.Search) (found []string, err error) {
@@ -230,19 +254,50 @@ func (s searcher) starting(ctx context.Context) (ids []string) {
 	return ids
 }
 
+func (r *reader) search() inspection.Search { return inspection.Search{DB: r.Tx, Schema: r.Schema} }
+
 // ids runs a search that the commands have too.
 func (r *reader) ids(find func(inspection.Search) ([]string, error)) (ids []string) {
 	if r.Err == nil {
-		ids, r.Err = find(inspection.Search{DB: r.Tx, Schema: r.Schema})
+		ids, r.Err = find(r.search())
 	}
 	return ids
 }
 
+func (r *reader) failed(ctx context.Context, clues inspection.Clues, filter inspection.Filter) []string {
+	return r.ids(func(find inspection.Search) (ids []string, err error) {
+		ids, _, err = find.Failed(ctx, clues, filter, pageRows)
+		return ids, err
+	})
+}
+
 // describe leaves out unknown ids. Unless it keeps their order, dead letters come first, and then the newest events.
 func (r *reader) describe(ctx context.Context, ids []string, keepOrder bool) []foundEvent {
-	return reading.Rows(ctx, r.Reader, r.File("search_results"), func(e *foundEvent) []any {
-		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.State, &e.Consumers, &e.States, &e.Tenant, &e.Key}
-	}, pq.Array(ids), keepOrder)
+	var events []inspection.Event
+	if r.Err == nil {
+		events, r.Err = r.search().Describe(ctx, ids, inspection.Filter{}, len(ids))
+	}
+	if !keepOrder {
+		return deadFirst(events)
+	}
+	var rows []foundEvent
+	for _, e := range events {
+		rows = append(rows, foundEvent{e})
+	}
+	slices.SortFunc(rows, func(a, b foundEvent) int { return slices.Index(ids, a.ID) - slices.Index(ids, b.ID) })
+	return rows
+}
+
+func deadFirst(events []inspection.Event) []foundEvent {
+	var dead, others []foundEvent
+	for _, e := range events {
+		if slices.Contains(e.States, inbox.StateDead) {
+			dead = append(dead, foundEvent{e})
+		} else {
+			others = append(others, foundEvent{e})
+		}
+	}
+	return append(dead, others...)
 }
 
 // aggregateEvents returns the newest events of an aggregate, given as ID or TYPE/ID.
@@ -255,5 +310,5 @@ func (r *reader) aggregateEvents(ctx context.Context, text string) []string {
 	return reading.Rows(ctx, r.Reader, inspection.AggregateEventsSQL, func(eventID *string) []any {
 		var unused any
 		return append([]any{&unused, eventID}, slices.Repeat([]any{&unused}, 9)...)
-	}, "", "", time.Time{}, r.Now.AddDate(100, 0, 0), "{}", pq.Array(types), pq.Array(ids), pageRows)
+	}, inspection.Filter{}.Args(pq.Array(types), pq.Array(ids), pageRows)...)
 }

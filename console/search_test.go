@@ -2,12 +2,15 @@ package console_test
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
@@ -94,4 +97,56 @@ func TestAProblemRepeatsOnlyTheBeginningOfAnOversizeID(t *testing.T) {
 	t.Parallel()
 	text := newSite(t, 20).expect(http.StatusNotFound, "event?id="+strings.Repeat("x", 10_000), "")
 	require.Regexp(t, `event "x{100}\.\.\.".*Check the id`, text)
+}
+
+func TestAnotherProducersEventIsDescribedByItsHeaders(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, record_key, headers) values
+		('billing', 'foreign', 'blocked', 'payments', '', 'its-key',
+		 '{"event_type": "captured", "aggregate_type": "payment", "aggregate_id": "o-1", "aggregate_version": "x", "tenant": "acme", "causation_id": "c"}')`)
+	for _, query := range []string{"q=o-1", "q=its-key", "q=c&by=cause", "tenant=acme", "key=its-key", "type=captured"} {
+		require.Regexp(t, `(?s)<b>captured.*>foreign<.*payment/o-1.*its-key.*acme.*blocked in billing`, s.get("search?"+query), query)
+	}
+	hidden := s.send(console.Viewer, "search?q=o-1", "").Body.String()
+	require.Contains(t, hidden, "payment/o-1")
+	require.NotRegexp(t, "its-key|acme", hidden)
+}
+
+func TestPayloadsAreSearchedWithAPostedText(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 60)
+	s.exec(`update millrace.outbox set payload = '<i>"4711"' where position = 3`)
+	require.Regexp(t, `method="post" action="payloads"><input type="hidden" name="contains" value="4711"`, s.get("search?q=4711"))
+	page := s.send(console.Operator, "payloads", "contains="+url.QueryEscape(`<i>"4711"`)).Body.String()
+	require.Regexp(t, `(?s)1 event with.*e00000003`, page)
+	require.NotContains(t, page, "<i>")
+	require.NotRegexp(t, `(href|action)="[^"]*4711`, page, "an address can reach a log")
+	require.NotContains(t, s.get("payloads?contains=4711"), "e00000003")
+	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains=4711&key=key-4"), "base64")
+	s.expect(http.StatusBadRequest, "payloads", "contains=4711&after=x")
+
+	first := s.expect(http.StatusOK, "payloads", "contains=xxx&type=order.placed")
+	require.Regexp(t, `(?s)50 events with.*name="after" value="11".*name="type" value="order.placed".*has gone back to`, first)
+	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains=xxx&after=11"), "9 events with")
+	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+}
+
+func TestOnlyAReaderOfPayloadsSearchesThem(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	require.Equal(t, http.StatusForbidden, s.send(console.Viewer, "payloads", "contains=xxx").Code)
+	require.NotContains(t, s.send(console.Viewer, "search?q=xxx", "").Body.String(), "payloads")
+	require.Equal(t, http.StatusForbidden, s.send(console.Operator, "payloads", "contains=xxx", "Sec-Fetch-Site", "cross-site").Code)
+
+	s.serve(testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Peer)), console.Config{})
+	s.expect(http.StatusForbidden, "payloads", "contains=xxx")
+
+	var log testkit.Log
+	s.serve(s.db, console.Config{Logger: &log})
+	require.Contains(t, s.send(console.Viewer, "payloads", "contains=xxx").Body.String(), "e00000001")
+	s.exec("alter table millrace.outbox_shard rename to gone")
+	s.expect(http.StatusServiceUnavailable, "payloads", "contains=xxx")
+	require.Contains(t, log.String(), "outbox_shard")
+	require.NotRegexp(t, "xxx|787878", log.String())
 }

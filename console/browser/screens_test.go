@@ -74,11 +74,14 @@ func TestEveryPageFits(t *testing.T) {
 	for name, path := range map[string]string{
 		"overview": "", "failures": "failures", "event": "event?id=" + id, "search": "search?q=4711", "outbox": "outbox", "consumers": "consumers",
 		"reconciliation": "reconciliation", "retention": "retention", "audit": "audit", "replay": "replay?id=" + job,
-		"jobs": "jobs", "waiting": "failures?state=waiting&tenant=acme", "correct": "dlq-correct?consumer=billing&event=" + id,
+		"payloads": "search?q=Euro", "jobs": "jobs", "waiting": "failures?state=waiting&tenant=acme", "correct": "dlq-correct?consumer=billing&event=" + id,
 	} {
 		s.open("/operator/" + path)
 		if name == "overview" {
 			s.see("p small", "^A bar")
+		}
+		if name == "payloads" {
+			s.press("#in-payloads")
 		}
 		if name == "correct" {
 			s.fill("payload", `{"order": "4711", "cents": 12900, "currency": "EUR"}`)

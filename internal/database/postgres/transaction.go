@@ -119,14 +119,17 @@ const (
 	NoMergeJoin
 	NoNestedLoop
 	NoWorkers
+	NoIndexScan
 
 	// IndexScans keeps statements on their indexes, whatever the statistics say.
 	IndexScans = Uncompiled | NoSeqScan | NoBitmapScan
+	// BitmapScans reads a large range of an index in the order of the table's pages.
+	BitmapScans = Uncompiled | NoSeqScan | NoIndexScan
 	// ByIndex leaves only index scans and nested loops, so ORDER BY chooses the index.
 	ByIndex = IndexScans | NoSort | NoIncrementalSort | NoHashJoin | NoMergeJoin
 )
 
 var plannerSettings = [...]string{
 	"jit", "enable_seqscan", "enable_bitmapscan", "enable_sort", "enable_incremental_sort",
-	"enable_hashjoin", "enable_mergejoin", "enable_nestloop", "max_parallel_workers_per_gather",
+	"enable_hashjoin", "enable_mergejoin", "enable_nestloop", "max_parallel_workers_per_gather", "enable_indexscan",
 }

@@ -24,8 +24,8 @@ var (
 	causedSQL string
 )
 
-// Search finds the ids of events. It uses only the indexes that writers and consumers have anyway. Each method returns at most
-// limit ids.
+// Search finds events for the commands and the console. It uses only the indexes that writers and consumers have anyway. Each method
+// returns at most limit events.
 type Search struct {
 	DB     postgres.Querier
 	Schema string

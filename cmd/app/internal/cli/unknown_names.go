@@ -31,7 +31,7 @@ const consumerNamesSQL = `select distinct consumer from {{schema}}.inbox_consume
 // paused before its first event.
 func (a *app) warnOfUnknownNames(cmd *cobra.Command, db *sql.DB, schema string) {
 	for _, flag := range []string{"topic", "destination", "consumer", "aggregate"} {
-		if cmd.Flags().Changed(flag) && (flag != "aggregate" || cmd.Name() != "search") { // aggregatesOf checks that one
+		if cmd.Flags().Changed(flag) && (flag != "aggregate" || cmd.Name() != "search") { // checkAggregate checks that one
 			a.warnIfUnknown(cmd.Context(), db, schema, flag, cmd.Flag(flag).Value.String())
 		}
 	}
@@ -62,19 +62,22 @@ func readNames(ctx context.Context, db *sql.DB, schema, statement string, args .
 	return postgres.Collect(ctx, db, func(name *string) []any { return []any{name} }, postgres.Statement(statement, schema), args...)
 }
 
-// aggregatesOf returns the types and ids of the aggregates that an id or TYPE/ID can mean.
-func (d deadLetters) aggregatesOf(ctx context.Context, name string) (types, ids []string, err error) {
-	types, ids, found, err := inspection.Search{DB: d.db, Schema: d.config.Schema}.Aggregates(ctx, name)
-	switch {
-	case err != nil || found:
-	case len(types) == 0:
-		err = command.Usage(fmt.Errorf("--aggregate %q: no aggregate in the outbox has this id. Check it, or use TYPE/ID", name))
-	default:
-		if _, _, err = aggregate(name); err == nil {
-			d.app.warnIfUnknown(ctx, d.db, d.config.Schema, "aggregate", name)
-		}
+// checkAggregate explains that a search has found no event for an ID or TYPE/ID. It accepts an aggregate whose failed events only the
+// other filters have left out.
+func (r searching) checkAggregate(ctx context.Context, name string) error {
+	failed, _, err := r.search.Failed(ctx, inspection.Clues{Aggregate: name}, inspection.Filter{}, 1)
+	if len(failed) > 0 || err != nil && postgres.State(err) != postgres.InsufficientPrivilege { // the search has warned of a missing right
+		return err
 	}
-	return types, ids, err
+	if !strings.Contains(name, "/") {
+		return command.Usage(fmt.Errorf("--aggregate %q: no aggregate in the outbox has this id, and no failed event. Check it, or use TYPE/ID. "+
+			"If only payloads have the id, try:\n  millrace event search --contains %s", name, usertext.ShellWord(name)))
+	}
+	if _, _, err := aggregate(name); err != nil {
+		return err
+	}
+	r.app.warnIfUnknown(ctx, r.db, r.config.Schema, "aggregate", name)
+	return nil
 }
 
 // archivedEvents counts the events in the named files of an archive, or in all its files. An archive without files is not found.

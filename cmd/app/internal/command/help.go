@@ -120,7 +120,7 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	var meant []string
-	for _, name := range []string{"aggregate", "consumer", "topic", "group", "from", "archive", "case", "roles", "run"} {
+	for _, name := range []string{"aggregate", "contains", "consumer", "topic", "group", "from", "archive", "case", "roles", "run"} {
 		if f := cmd.Flags().Lookup(name); f != nil && !f.Changed {
 			meant = append(meant, fmt.Sprintf("%s --%s %s", cmd.CommandPath(), name, args[0]))
 		}

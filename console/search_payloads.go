@@ -1,0 +1,59 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/inspection"
+)
+
+// payloadsTimeout leaves the search's last step time within the limit of a page.
+const payloadsTimeout = 3 * time.Second
+
+type payloadsPage struct {
+	Heading, Text string
+	Events        []foundEvent
+	Empty         string // why nothing may have matched
+
+	Next    string
+	Reached *time.Time
+}
+
+// searchPayloads finds events by a text in their payloads. It reads only a posted form, because servers and proxies log addresses.
+func (c *console) searchPayloads(ctx context.Context, p *page) error {
+	if !p.Contents {
+		return refusal{http.StatusForbidden, "Payloads are hidden from viewers. Only an operator can search them."}
+	}
+	v := &payloadsPage{Heading: "Search payloads", Text: p.posted.Get("contains")}
+	p.Data, p.Query = v, url.Values{}
+	for _, name := range []string{"topic", "tenant", "key", "type", "since", "until"} {
+		p.Query.Set(name, p.posted.Get(name))
+	}
+	if v.Text == "" {
+		return nil
+	}
+	since, until, err := p.period()
+	if err != nil {
+		return err
+	}
+	filter := customerFilter(inspection.Headers{Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), Type: p.filter("type")})
+	filter.Topic, filter.Since, filter.Until = p.filter("topic"), since, until
+	found, err := inspection.Payloads{
+		DB: c.db, Schema: c.config.Schema, Text: v.Text, Filter: filter, Limit: pageRows, From: p.posted.Get("after"), Timeout: payloadsTimeout,
+	}.Find(ctx)
+	switch {
+	case errors.Is(err, inspection.ErrPlace):
+		return errBadPlace
+	case errors.Is(err, inspection.ErrPayloadsHidden):
+		return refusal{http.StatusForbidden, "The console's database role may not read payloads, so it cannot search them."}
+	case err != nil:
+		return err
+	}
+	v.Heading = prose.Count(len(found.Events), "event") + " with “" + v.Text + "” in the payload"
+	v.Events, v.Next, v.Reached, v.Empty = deadFirst(found.Events), found.Next, found.Reached, inspection.NoPayloadMatches
+	return nil
+}

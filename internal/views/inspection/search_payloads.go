@@ -1,0 +1,296 @@
+package inspection
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+var (
+	//go:embed sql/payload_text.sql
+	payloadTextSQL string
+	//go:embed sql/payload_failed.sql
+	payloadFailedSQL string
+	//go:embed sql/payload_blocked.sql
+	payloadBlockedSQL string
+	//go:embed sql/payload_parked.sql
+	payloadParkedSQL string
+	//go:embed sql/payload_dead.sql
+	payloadDeadSQL string
+	//go:embed sql/payload_outbox.sql
+	payloadOutboxSQL string
+	//go:embed sql/payload_ids.sql
+	payloadIDsSQL string
+)
+
+// wantedText is {{text}}: the bytes that payload_text.sql has stored.
+const wantedText = `(select decode(current_setting('millrace.contains'), 'hex'))`
+
+// mayReadPayloadsSQL reads no row. It fails for a role that lacks a right, wherever the search would begin.
+const mayReadPayloadsSQL = `select o.payload is null from {{schema}}.outbox o, {{schema}}.inbox i where i.payload is null limit 0`
+
+// ErrPayloadsHidden means that the database role may not read payloads. A match would tell it what they contain.
+var ErrPayloadsHidden = errors.New("only a role that may read the payloads of outbox and inbox, such as an operator's, can search them")
+
+// NoPayloadMatches explains an empty result.
+const NoPayloadMatches = "The text must match byte by byte, so case, spaces and JSON's escapes matter. Compressed, encrypted and base64 payloads do not match."
+
+// A step reads some rows in one statement. The size of payloads is unknown, so the number of rows follows the time that a step takes.
+const (
+	stepTarget    = 200 * time.Millisecond
+	stepTimeout   = 2 * time.Second // after it, the step is repeated with fewer rows
+	firstStep     = 1000
+	maxInboxStep  = 10_000 // the client gets each of these rows
+	maxOutboxStep = 250_000
+)
+
+// timeMargin widens the positions of a period, because positions grow only roughly with time.
+const timeMargin = 10_000
+
+// Payloads finds the events whose payload contains a text, byte by byte. Each step has a short transaction of its own, so a search
+// delays no vacuum and no migration. An erased event has no payload. No error has the text.
+type Payloads struct {
+	DB     *sql.DB
+	Schema string
+	Text   string
+	Filter Filter
+	Limit  int // of events
+
+	From     string        // the Next of an earlier search, or "" to begin
+	Timeout  time.Duration // no further step begins after it
+	Progress func(Found)   // if set, it is called after each step
+}
+
+// Found is the result of a search of payloads.
+type Found struct {
+	Events  []Event    // the newest first
+	Next    string     // where to continue, or "" if everything was read
+	Reached *time.Time // every later event was read; nil until the failed events are read, and at the end
+}
+
+// Find reads the failed events of the inbox, and then the outbox from its newest event backwards. It ends when it has Limit events,
+// or after Timeout. With an error, it still returns the result of the finished steps.
+func (p Payloads) Find(ctx context.Context) (Found, error) {
+	at, err := parsePlace(p.From)
+	if err != nil {
+		return Found{}, err
+	}
+	w := &walk{Payloads: p, at: at, size: firstStep}
+	err = w.run(ctx, time.Now().Add(p.Timeout))
+	slices.SortStableFunc(w.found.Events, NewestFirst)
+	return w.found, err
+}
+
+// Among returns those of the ids whose events contain the text. It uses only DB, Schema and Text.
+func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, err error) {
+	if err := p.checkRights(ctx); err != nil {
+		return nil, err
+	}
+	for w := (&walk{Payloads: p, size: firstStep}); len(ids) > 0; {
+		err := w.sized(ctx, maxInboxStep, func() error {
+			step := ids[:min(w.size, len(ids))]
+			found, err := readPayloads(ctx, p, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadIDsSQL, pq.Array(step))
+			if err == nil {
+				matches, ids = append(matches, found...), ids[len(step):]
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return matches, nil
+}
+
+func (p Payloads) search() Search { return Search{DB: p.DB, Schema: p.Schema} }
+
+func (p Payloads) checkRights(ctx context.Context) error {
+	_, err := collect[bool](ctx, p.search(), mayReadPayloadsSQL)
+	if postgres.State(err) == postgres.InsufficientPrivilege {
+		return fmt.Errorf("%w: %w", ErrPayloadsHidden, err)
+	}
+	return err
+}
+
+// walk is one run of Find.
+type walk struct {
+	Payloads
+
+	at     place
+	size   int    // rows of the next step
+	first  int64  // the position at which the filter's period begins
+	unread Unread // once the walk is in the outbox
+	found  Found
+}
+
+func (w *walk) run(ctx context.Context, deadline time.Time) error {
+	if err := w.checkRights(ctx); err != nil {
+		return err
+	}
+	if err := w.keepToPeriod(ctx); err != nil {
+		return err
+	}
+	if err := w.advance(ctx, w.at, nil); err != nil {
+		return err
+	}
+	for began := w.found.Next; w.found.Next != "" && len(w.found.Events) < w.Limit; {
+		if w.found.Next != began && time.Now().After(deadline) { // even the shortest search moves on
+			break
+		}
+		step, most := w.stepInbox, maxInboxStep
+		if w.at.Part == inOutbox {
+			step, most = w.stepOutbox, maxOutboxStep
+		}
+		if err := w.sized(ctx, most, func() error { return step(ctx) }); err != nil {
+			return err
+		}
+		if w.Progress != nil {
+			w.Progress(w.found)
+		}
+	}
+	return nil
+}
+
+// keepToPeriod skips the positions outside the filter's period.
+func (w *walk) keepToPeriod(ctx context.Context) error {
+	positionAt := func(at time.Time) (position int64, err error) {
+		_, err = postgres.CollectPlanned(ctx, w.DB, postgres.IndexScans, func(*struct{}) []any { return []any{&position} },
+			w.search().statement(PositionsSQL), pq.Array([]int64{at.Unix()}))
+		return position, err
+	}
+	if !w.Filter.Since.IsZero() {
+		position, err := positionAt(w.Filter.Since)
+		if err != nil {
+			return err
+		}
+		w.first = position - timeMargin
+	}
+	if !w.Filter.Until.IsZero() {
+		position, err := positionAt(w.Filter.Until.Add(time.Second))
+		if err != nil {
+			return err
+		}
+		w.at.below = min(w.at.below, position+timeMargin)
+	}
+	return nil
+}
+
+// sized runs a step, and chooses the size of the next. A step that timed out has changed nothing, and is no error unless it had one row.
+func (w *walk) sized(ctx context.Context, most int, step func() error) error {
+	began, part := time.Now(), w.at.Part
+	err := step()
+	took := time.Since(began)
+	switch {
+	case postgres.State(err) == postgres.QueryCanceled && took >= stepTimeout && ctx.Err() == nil && w.size > 1:
+		w.size = max(w.size/16, 1)
+	case err != nil:
+		return err
+	case w.at.Part != part:
+		w.size = firstStep
+	case took < stepTarget/2:
+		w.size = min(w.size*4, most)
+	case took > stepTarget*2:
+		w.size = max(w.size/2, 1)
+	}
+	return nil
+}
+
+func (w *walk) stepInbox(ctx context.Context) error {
+	type row struct {
+		id      string
+		matches bool
+		place   pq.StringArray
+	}
+	statement := [...]string{inBlocked: payloadBlockedSQL, inParked: payloadParkedSQL, inDead: payloadDeadSQL}[w.at.Part]
+	rows, err := readPayloads(ctx, w.Payloads, postgres.IndexScans|postgres.NoSort, func(r *row) []any { return []any{&r.id, &r.matches, &r.place} },
+		statement, w.Filter.Args(pq.StringArray(w.at.After), w.size)...)
+	if postgres.Class(err) == postgres.DataClass && w.found.Next == w.From {
+		return ErrPlace
+	}
+	if err != nil {
+		return err
+	}
+	var ids []string
+	next, read := w.at, 0
+	for ; read < len(rows) && len(w.found.Events)+len(ids) < w.Limit; read++ {
+		if rows[read].matches {
+			ids = append(ids, rows[read].id)
+		}
+		next.After = rows[read].place
+	}
+	if read == len(rows) && read < w.size {
+		next.Part, next.After = next.Part+1, nil
+	}
+	return w.advance(ctx, next, ids)
+}
+
+func (w *walk) stepOutbox(ctx context.Context) error {
+	type row struct {
+		id       string
+		position int64
+	}
+	last, room := w.unread.Position, w.Limit-len(w.found.Events)
+	next := place{Part: inOutbox, below: max(last-int64(w.size)+1, w.first)}
+	rows, err := readPayloads(ctx, w.Payloads, postgres.BitmapScans, func(r *row) []any { return []any{&r.id, &r.position} },
+		payloadOutboxSQL, w.Filter.Args(w.unread.shards, next.below, last, room)...)
+	if err != nil {
+		return err
+	}
+	var ids []string
+	for _, r := range rows {
+		ids = append(ids, r.id)
+	}
+	if len(rows) == room {
+		next.below = rows[room-1].position
+	}
+	return w.advance(ctx, next, ids)
+}
+
+// advance adds a step's matches to the result, and moves to the next place. After an error, it has done neither.
+func (w *walk) advance(ctx context.Context, next place, ids []string) (err error) {
+	var events []Event
+	if len(ids) > 0 {
+		if events, err = w.search().Describe(ctx, ids, Filter{}, len(ids)); err != nil {
+			return err
+		}
+	}
+	var unread Unread
+	if next.Part == inOutbox {
+		if unread, err = w.search().Below(ctx, next.below); err != nil {
+			return err
+		}
+		next.below = unread.Position + 1
+	}
+	events = slices.DeleteFunc(events, func(e Event) bool { // an event can fail in several consumers
+		return slices.ContainsFunc(w.found.Events, func(known Event) bool { return known.ID == e.ID })
+	})
+	w.at, w.unread = next, unread
+	w.found = Found{Events: append(w.found.Events, events...), Next: next.String(), Reached: unread.At}
+	if next.Part == inOutbox && unread.Position < max(w.first, 1) {
+		w.found.Next, w.found.Reached = "", nil
+	}
+	return nil
+}
+
+// readPayloads runs a statement that has the term {{text}}.
+func readPayloads[T any](ctx context.Context, p Payloads, planning postgres.Planning, places func(*T) []any, statement string, args ...any) (rows []T, err error) {
+	limits := postgres.Tx{Statement: stepTimeout, Lock: stepTimeout / 2, Planning: planning}
+	err = postgres.Tx{ReadOnly: true}.Run(ctx, p.DB, func(tx *sql.Tx) error {
+		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), hex.EncodeToString([]byte(p.Text))).Scan(new(bool))
+		if err != nil {
+			return err
+		}
+		rows, err = postgres.Collect(ctx, tx, places, p.search().statement(statement), args...)
+		return err
+	})
+	return rows, err
+}
