@@ -31,7 +31,8 @@ type Config struct {
 	Schema string
 	// Environment is shown on every page and in its title, such as "production". By default no name is shown.
 	Environment string
-	// HidePayloads hides payloads, headers and keys from viewers. They still see ids, aggregates and error texts.
+	// HidePayloads hides payloads, headers and keys from viewers, and refuses their searches of payloads. They still see ids,
+	// aggregates and error texts.
 	HidePayloads bool
 	// FrameAncestors lists the origins that may show the console in a frame, such as "https://admin.example.com". By default
 	// none may.

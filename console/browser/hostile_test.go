@@ -79,7 +79,7 @@ func TestHostileTextsStayText(t *testing.T) {
 	}
 	require.NoError(t, s.page.MustEval(crawl, []string{"./"}, strings.NewReplacer(`\u003c`, "<", `\u003e`, ">").Replace(string(typedText))).Unmarshal(&found))
 	require.Empty(t, found.Faults)
-	for _, page := range strings.Fields("failures event search payloads outbox consumers reconciliation audit replay dlq-correct dlq-replay dlq-assign dlq-discard outbox-retry reconcile-explain") {
+	for _, page := range strings.Fields("failures event search outbox consumers reconciliation audit replay dlq-correct dlq-replay dlq-assign dlq-discard outbox-retry reconcile-explain") {
 		for _, text := range hostile {
 			require.Positive(t, strings.Count(found.Texts[page], text), "%s lacks %s", page, text)
 		}

@@ -52,7 +52,7 @@ Where to start:
   millrace dlq groups       find events that a handler gave up, by error
   millrace consumer pause   stop the damage of a bad deploy
   millrace jobs list        find a replay or another job, to stop it
-  millrace event search     find the events of an order or other aggregate
+  millrace event search     find the events of an order, also by a text in the payload
   millrace run --help       start, restart or upgrade relays
 
 Flags override the environment (MILLRACE_DATABASE_URL, ...), which overrides the --config file. "millrace config show"
