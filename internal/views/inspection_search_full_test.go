@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/inspection"
@@ -37,8 +38,8 @@ const (
 	writeSQL    = `insert into millrace.outbox (event_id, topic, payload) values (gen_random_uuid(), 'orders', convert_to(repeat('x', 300), 'UTF8'))`
 )
 
-// BenchmarkSearchOfPayloads compares a search of the whole outbox with one plain scan, which may use parallel workers. It then
-// measures four writers: alone, during searches, and during plain scans. Run it with -benchtime 5x.
+// BenchmarkSearchOfPayloads compares a search of the whole outbox with one plain scan, with and without parallel workers. It
+// then measures four writers: alone, during searches, and during plain scans. Run it with -benchtime 5x.
 func BenchmarkSearchOfPayloads(b *testing.B) {
 	db := testkit.Open(b, "postgres", testkit.StartPostgres(b).DSN())
 	db.SetMaxIdleConns(8)
@@ -56,6 +57,12 @@ func BenchmarkSearchOfPayloads(b *testing.B) {
 	}
 	scan := func() { require.Equal(b, 1, testkit.Scan[int](b, db, plainSQL, []byte(wantedOrder))) }
 
+	serialScan := func() {
+		counts, err := postgres.CollectPlanned(b.Context(), db, postgres.NoWorkers, func(n *int) []any { return []any{n} }, plainSQL, []byte(wantedOrder))
+		require.NoError(b, err)
+		require.Equal(b, []int{1}, counts)
+	}
+
 	var heap uint64
 	payloads.Progress = func(inspection.Found) {
 		var memory runtime.MemStats
@@ -66,15 +73,17 @@ func BenchmarkSearchOfPayloads(b *testing.B) {
 	search()
 	payloads.Progress = nil
 
-	var searching, scanning time.Duration
+	var searching, scanning, scanningSerially time.Duration
 	for b.Loop() {
 		scanning += timed(scan)
+		scanningSerially += timed(serialScan)
 		searching += timed(search)
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(searching.Seconds()*1000/float64(b.N), "search-ms")
 	b.ReportMetric(scanning.Seconds()*1000/float64(b.N), "scan-ms")
 	b.ReportMetric(searching.Seconds()/scanning.Seconds(), "of-scan")
+	b.ReportMetric(searching.Seconds()/scanningSerially.Seconds(), "of-serial-scan")
 	b.ReportMetric(float64(heap)/(1<<20), "heap-MiB")
 	b.ReportMetric(writersRate(b, db, func() { require.NoError(b, backoff.Sleep(b.Context(), *writersPeriod)) }), "writes/s-alone")
 	b.ReportMetric(writersRate(b, db, search), "writes/s-search")

@@ -46,11 +46,12 @@ const NoPayloadMatches = "The text must match byte by byte, so case, spaces and 
 
 // A step reads some rows in one statement. The size of payloads is unknown, so the number of rows follows the time that a step takes.
 const (
-	stepTarget    = 200 * time.Millisecond
+	stepTarget    = 500 * time.Millisecond
 	stepTimeout   = 2 * time.Second // after it, the step is repeated with fewer rows
+	stepFactor    = 16              // the most that a step grows or shrinks
 	firstStep     = 1000
 	maxInboxStep  = 10_000 // the client gets each of these rows
-	maxOutboxStep = 250_000
+	maxOutboxStep = 500_000
 )
 
 // timeMargin widens the positions of a period, because positions grow only roughly with time.
@@ -95,10 +96,11 @@ func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, er
 	if err := p.checkRights(ctx); err != nil {
 		return nil, err
 	}
-	for w := (&walk{Payloads: p, size: firstStep}); len(ids) > 0; {
+	w := &walk{Payloads: p, size: firstStep}
+	for len(ids) > 0 {
 		err := w.sized(ctx, maxInboxStep, func() error {
 			step := ids[:min(w.size, len(ids))]
-			found, err := readPayloads(ctx, p, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadIDsSQL, pq.Array(step))
+			found, err := readPayloads(ctx, w, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadIDsSQL, pq.Array(step))
 			if err == nil {
 				matches, ids = append(matches, found...), ids[len(step):]
 			}
@@ -126,9 +128,10 @@ type walk struct {
 	Payloads
 
 	at     place
-	size   int    // rows of the next step
-	first  int64  // the position at which the filter's period begins
-	unread Unread // once the walk is in the outbox
+	size   int           // rows of the next step
+	took   time.Duration // by the last statement on payloads, without the step's other round trips
+	first  int64         // the position at which the filter's period begins
+	unread Unread        // once the walk is in the outbox
 	found  Found
 }
 
@@ -186,20 +189,19 @@ func (w *walk) keepToPeriod(ctx context.Context) error {
 
 // sized runs a step, and chooses the size of the next. A step that timed out has changed nothing, and is no error unless it had one row.
 func (w *walk) sized(ctx context.Context, most int, step func() error) error {
-	began, part := time.Now(), w.at.Part
+	part := w.at.Part
+	w.took = 0
 	err := step()
-	took := time.Since(began)
 	switch {
-	case postgres.State(err) == postgres.QueryCanceled && took >= stepTimeout && ctx.Err() == nil && w.size > 1:
-		w.size = max(w.size/16, 1)
+	case postgres.State(err) == postgres.QueryCanceled && w.took >= stepTimeout && ctx.Err() == nil && w.size > 1:
+		w.size = max(w.size/stepFactor, 1)
 	case err != nil:
 		return err
 	case w.at.Part != part:
 		w.size = firstStep
-	case took < stepTarget/2:
-		w.size = min(w.size*4, most)
-	case took > stepTarget*2:
-		w.size = max(w.size/2, 1)
+	default:
+		factor := min(stepTarget.Seconds()/w.took.Seconds(), stepFactor)
+		w.size = min(max(int(float64(w.size)*factor), 1), most)
 	}
 	return nil
 }
@@ -211,7 +213,7 @@ func (w *walk) stepInbox(ctx context.Context) error {
 		place   pq.StringArray
 	}
 	statement := [...]string{inBlocked: payloadBlockedSQL, inParked: payloadParkedSQL, inDead: payloadDeadSQL}[w.at.Part]
-	rows, err := readPayloads(ctx, w.Payloads, postgres.IndexScans|postgres.NoSort, func(r *row) []any { return []any{&r.id, &r.matches, &r.place} },
+	rows, err := readPayloads(ctx, w, postgres.IndexScans|postgres.NoSort, func(r *row) []any { return []any{&r.id, &r.matches, &r.place} },
 		statement, w.Filter.Args(pq.StringArray(w.at.After), w.size)...)
 	if postgres.Class(err) == postgres.DataClass && w.found.Next == w.From {
 		return ErrPlace
@@ -240,7 +242,7 @@ func (w *walk) stepOutbox(ctx context.Context) error {
 	}
 	last, room := w.unread.Position, w.Limit-len(w.found.Events)
 	next := place{Part: inOutbox, below: max(last-int64(w.size)+1, w.first)}
-	rows, err := readPayloads(ctx, w.Payloads, postgres.BitmapScans, func(r *row) []any { return []any{&r.id, &r.position} },
+	rows, err := readPayloads(ctx, w, postgres.BitmapScans, func(r *row) []any { return []any{&r.id, &r.position} },
 		payloadOutboxSQL, w.Filter.Args(w.unread.shards, next.below, last, room)...)
 	if err != nil {
 		return err
@@ -282,14 +284,16 @@ func (w *walk) advance(ctx context.Context, next place, ids []string) (err error
 }
 
 // readPayloads runs a statement that has the term {{text}}.
-func readPayloads[T any](ctx context.Context, p Payloads, planning postgres.Planning, places func(*T) []any, statement string, args ...any) (rows []T, err error) {
+func readPayloads[T any](ctx context.Context, w *walk, planning postgres.Planning, places func(*T) []any, statement string, args ...any) (rows []T, err error) {
 	limits := postgres.Tx{Statement: stepTimeout, Lock: stepTimeout / 2, Planning: planning}
-	err = postgres.Tx{ReadOnly: true}.Run(ctx, p.DB, func(tx *sql.Tx) error {
-		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), hex.EncodeToString([]byte(p.Text))).Scan(new(bool))
+	err = postgres.Tx{ReadOnly: true}.Run(ctx, w.DB, func(tx *sql.Tx) error {
+		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), hex.EncodeToString([]byte(w.Text))).Scan(new(bool))
 		if err != nil {
 			return err
 		}
-		rows, err = postgres.Collect(ctx, tx, places, p.search().statement(statement), args...)
+		began := time.Now()
+		rows, err = postgres.Collect(ctx, tx, places, w.search().statement(statement), args...)
+		w.took = time.Since(began)
 		return err
 	})
 	return rows, err

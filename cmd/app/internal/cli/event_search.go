@@ -55,10 +55,13 @@ func (s *eventSearch) run(ctx context.Context, d deadLetters) error {
 	if err != nil {
 		return err
 	}
-	if s.contains != "" && len(report.Events) == 0 {
+	if s.contains == "" {
+		return r.print(report, "raise --limit or --scan")
+	}
+	if len(report.Events) == 0 {
 		d.app.Say("%s", inspection.NoPayloadMatches)
 	}
-	return r.print(report, "raise --limit or --scan")
+	return r.print(report, "raise --limit")
 }
 
 // print ends the list at --limit. more says how to see further events.
