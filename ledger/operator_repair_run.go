@@ -126,7 +126,8 @@ func (r *repairRun) resend(ctx context.Context, e RepairEvent) error {
 }
 
 // publish returns the event's receipt. The publisher may try only while the lease lasts, because another process may then continue the
-// repair, and a late copy would follow that process's newer events. So an event that a slow start has left unsent gets a second lease.
+// repair, and a late copy would follow that process's newer events. If the lease ends before the first try, publish renews it and
+// tries once more.
 func (r *repairRun) publish(ctx context.Context, record outbox.Record) (event.Receipt, error) {
 	receipt, err := r.publishUnderLease(ctx, record)
 	if errors.Is(err, event.ErrNotAttempted) && r.lease.Left() <= 0 && ctx.Err() == nil {

@@ -44,7 +44,7 @@ type migrator struct {
 	config  Config
 	shards  int // as the caller gave it; 0 accepts any number
 	scripts []script
-	created *objects.Names // read it with names
+	created *objects.Names // nil until the method names fills it
 }
 
 func newMigrator(db *sql.DB, config Config) (*migrator, error) {

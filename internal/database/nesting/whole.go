@@ -8,8 +8,8 @@ import (
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
 
-// Whole calls write, which writes that many parts in tx, without a savepoint. If the handler or function that got ctx returns meanwhile,
-// both write and the transaction fail. A single part commits wholly or not at all, and so needs no such guard.
+// Whole calls write without a savepoint, and makes sure that tx commits all of its parts or none. If the handler or function that got ctx
+// returns meanwhile, both write and the transaction fail. A single part commits wholly or not at all, and so needs no such guard.
 //
 // Whole cannot guard a transaction that the application has begun, or a write that begins after the function has returned.
 func Whole(ctx context.Context, tx txcontext.Tx, parts int, write func() error) (err error) {

@@ -43,7 +43,7 @@ func (n Names) Strays(ctx context.Context, db *sql.DB, schema string) ([]Stray, 
 	return postgres.Collect(ctx, db, columns, postgres.Statement(n.fill(straysSQL), schema))
 }
 
-// Describe names the owners of at least one stray in a line, which ends with the statements that mend them.
+// Describe returns a line that names the strays and their owners, and ends with the statements that mend them. strays must not be empty.
 func Describe(strays []Stray) string {
 	const mostNames = 5
 	var names, roles, statements []string

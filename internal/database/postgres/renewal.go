@@ -20,8 +20,8 @@ const (
 // renewal limits how often refused writes replace the connections of one pool. A server can refuse writes for hours, and without the
 // limit, nearly each read would need a login.
 //
-// A refused write begins a round, unless one is running. In a round, a pgx pool is reset once, and as many connections may close
-// one by one as were out of that reset's reach.
+// A refused write begins a round, unless one is running. In a round, a pgx pool is reset once. That reset cannot close the connections
+// that are in use, so their number may also close one by one.
 type renewal struct {
 	mu      sync.Mutex
 	began   time.Time // of the last round

@@ -19,8 +19,8 @@ const (
 	// directPause is how long the direct connection stays unused after a failure.
 	directPause = 10 * time.Second
 
-	// writePause is how long it makes no write, or no wait for the standby, after one has failed. Its role may lack the rights, and the
-	// server logs each try.
+	// writePause is how long the direct connection leaves writes to the pool after one has failed. The same holds for waits for the
+	// standby. The connection's role may lack the rights, and the server logs each try.
 	writePause = 10 * time.Minute
 )
 

@@ -108,7 +108,7 @@ func (j *job) chooseTables(ctx context.Context, c catalog) (all []choice, err er
 	return all, nil
 }
 
-// notInOnly is the reason for skipping a table that leavesOut reports.
+// notInOnly is the report's reason for a table that --only leaves out.
 const notInOnly = "--only does not name its topic"
 
 func (f *flags) leavesOut(topic string) bool {

@@ -42,11 +42,11 @@ const stillRead = "A subscriber still reads table %s, and would get no more mess
 type use struct {
 	at    time.Time
 	polls string // changes at once when a subscriber locks its offsets row
-	scans int64  // rises late, and with any reader; 0 if polls shows every poll
+	scans int64  // PostgreSQL's delayed count of all readers' scans; 0 if the field polls is enough
 	busy  bool   // a subscriber's transaction is open, as it is while a handler runs
 }
 
-// watched is a table of which it is not yet known whether it has a subscriber.
+// watched is a table that may still turn out to have a subscriber.
 type watched struct {
 	source
 	hasOldRow  bool // without one, PostgreSQL may finish a poll before it locks the offsets row

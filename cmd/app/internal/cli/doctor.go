@@ -42,7 +42,7 @@ connection, the format, the rights and the clock.
 
 A check fails if events cannot be sent: for example, a topic is unavailable, an event is quarantined, or events wait and
 no relay is running. A check also fails if Kafka has no coordinator for a consumer's group. To rule out an election,
-that check asks for up to 15s, whatever --timeout says. A warning is advice. Warnings and failed checks stand last, and
+that check waits up to 15s, whatever --timeout says. A warning is advice. Warnings and failed checks come last, and
 --problems prints only them.
 
 Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreachable (the other checks still run).`,

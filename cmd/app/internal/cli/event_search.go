@@ -128,7 +128,7 @@ func (r searching) amongNewest(ctx context.Context) (eventSearchReport, error) {
 	if report.SearchedSince != nil {
 		report.caption = fmt.Sprintf("The search has read all events since %s. To look further back, raise --scan.", report.SearchedSince.UTC().Format(time.RFC3339))
 	}
-	if r.wanted.Type == "" && len(r.wanted.Metadata) == 0 { // this lists the outbox
+	if r.wanted.Type == "" && len(r.wanted.Metadata) == 0 { // a search without a value lists only the outbox
 		return report, nil
 	}
 	if len(report.Events) == 0 {

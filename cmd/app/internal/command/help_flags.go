@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// manyFlags is the number of flags from which a help groups them.
+// manyFlags is the least number of flags that a command's help puts under headings.
 const manyFlags = 15
 
 // The headings of flags.
@@ -38,7 +38,7 @@ func headingOf(f *pflag.Flag) string {
 	return ownFlags
 }
 
-// groupedUsage returns cobra's usage text. If the command has many flags, they stand under headings.
+// groupedUsage returns cobra's usage text. If the command has many flags, it puts them under headings.
 func groupedUsage(cmd *cobra.Command) string {
 	groups := map[string]*pflag.FlagSet{}
 	count := 0
