@@ -224,6 +224,9 @@ type RepairEvent struct {
 // this database and Config.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by default, and
 // skips the events that have used up about 95 % of it. Name them in RepairRequest.EventIDs to send them anyway.
 //
+// Repair and PlanRepair load all selected findings to order them, whatever RepairRequest.Limit is. They need up to about 1 KB of
+// memory for each.
+//
 // With a kafka.Publisher, Repair first calls its CheckPartitioner. It logs the warnings, and sends nothing after kafka.ErrKeysMove.
 //
 // Repair can return ErrNotFound, inbox.ErrUnexpectedCount, ErrRepairHeld, ErrRepairLost, ErrRefused, ErrStopped and ErrCancelled. A
