@@ -82,3 +82,20 @@ func TestAHistoryNamesTheLog(t *testing.T) {
 		require.Equal(t, c.source, history.Steps[len(history.Steps)-1].Source, c.change)
 	}
 }
+
+func TestAStuckEventWithoutAnErrorNamesWhatToSearchTheLogFor(t *testing.T) {
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, `insert into millrace.inbox_stuck
+		       (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, last_error, lease_until)
+		select id, id, gen_random_uuid(), 'm-1', 'orders', sha256(''), 'nacked', now(), error, now() + interval '1 hour'
+		  from (values ('silent', null), ('noted', 'busy')) v(id, error)`)
+	for id, want := range map[string]string{
+		"silent": "orders, nacked, the service's log has the error, message UUID m-1",
+		"noted":  "orders, nacked: busy",
+	} {
+		history, err := inspection.ReadHistory(t.Context(), db, "millrace", id)
+		require.NoError(t, err)
+		require.Len(t, history.Steps, 1)
+		require.Equal(t, want, history.Steps[0].Details())
+	}
+}

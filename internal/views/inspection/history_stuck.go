@@ -19,6 +19,9 @@ func (r *History) readStuck(ctx context.Context, db *sql.DB, schema string) erro
 		if e.LastError == "" {
 			step.why = e.Why()
 		}
+		if e.LastError == "" && e.UUID != "" { // Watermill's log names no event_id
+			step.why += ", message UUID " + e.UUID
+		}
 		r.Topic = cmp.Or(r.Topic, e.Topic)
 		r.add(step)
 	}
