@@ -43,7 +43,7 @@ func FuzzConnectionString(f *testing.F) {
 		}
 		address, err := connstring.PGX.Parse(text)
 		if err != nil && (strings.ContainsAny(text, "%[") || strings.Contains(text, "port")) {
-			return // pgx also accepts anything in brackets, and a port that is percent-encoded, or malformed and then overridden
+			return // pgx also accepts anything in brackets, and a port that has an encoded sign, or is malformed and then overridden
 		}
 		require.NoError(t, err)
 		got, err := pgconn.ParseConfigWithOptions(address.Encode(), withoutFiles)

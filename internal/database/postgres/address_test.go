@@ -80,6 +80,7 @@ func TestBothDriversReadAnUnusualAddressAlike(t *testing.T) {
 		"postgres://u:a#b?c{d@db:1/shop?sslmode=disable":                     {"u db:1 shop map[]", "a#b?c{d"},
 		"postgres://db:1?dbname=x&user=u@corp&password=p=&ssl=true":          {"u@corp db:1 x map[]", "p="},
 		"postgres://u:p@[::1]:1,[::2],c:3/shop?sslmode=disable":              {"u ::1:1,::2:5432,c:3 shop map[]", "p"},
+		"postgres://u:p@db:%31/shop?sslmode=disable":                         {"u db:1 shop map[]", "p"},
 		"postgres://u:p@%2Frun%2Fa@b:1/shop":                                 {"u /run/a@b:1 shop map[]", "p"},
 		"postgres://u:p@db:1/shop?sslmode=disable&a.b=1&&":                   {"u db:1 shop map[a.b:1]", "p"},
 		`host = db port=1 user=u password='a \' b' dbname=x sslmode=disable`: {"u db:1 x map[]", "a ' b"},
@@ -102,6 +103,13 @@ func TestEachDriverKeepsItsReadingOfAnAmbiguousURL(t *testing.T) {
 	got, err = onPQ(address, connstring.PQ)
 	require.NoError(t, err)
 	require.Equal(t, login{"u a:1,b:1 shop map[x.y:1]", "a b"}, got)
+}
+
+func TestLibPQReadsAnIPv6AddressWithoutBrackets(t *testing.T) {
+	t.Parallel()
+	got, err := onPQ("postgres://u:p@::1/shop?port=1&sslmode=disable", connstring.PQ)
+	require.NoError(t, err)
+	require.Equal(t, login{"u ::1:1 shop map[]", "p"}, got)
 }
 
 func TestAMistakeElsewhereInTheAddressShowsNoPassword(t *testing.T) {

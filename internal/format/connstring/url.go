@@ -2,6 +2,7 @@ package connstring
 
 import (
 	"cmp"
+	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
@@ -10,7 +11,7 @@ import (
 
 var (
 	// hostAndPort matches the first entry of a list of hosts, with its comma.
-	hostAndPort = regexp.MustCompile(`^(?:\[([^\]]+)\]|([^\[:,][^:,]*)?)(?:: *(\d*) *)?(,|$)`)
+	hostAndPort = regexp.MustCompile(`^(?:\[([^\]]+)\]|([^\[:,][^:,]*)?)(?:: *((?:\d|%3\d)*) *)?(,|$)`)
 
 	// beforeAtInParameter matches the start of a URL that has no login and no path, up to an @ in a parameter's value.
 	beforeAtInParameter = regexp.MustCompile(`^(\[[^\]?#]+\]|[^:?#]|:\d+)*\?(.*&)?` + freeNames + `=[^&]*$`)
@@ -79,13 +80,16 @@ func decode(part string, into *string) bool {
 
 // readHosts leaves either one port for all hosts, which may be empty, or one port for each.
 func (d Dialect) readHosts(list string, a *Address) (valid bool) {
+	if ip, err := netip.ParseAddr(list); d == PQ && err == nil && ip.Is6() { // lib/pq needs no brackets
+		list = "[" + list + "]"
+	}
 	for more := true; more; {
 		entry := hostAndPort.FindStringSubmatch(list)
-		var host string
-		if entry == nil || !decode(entry[1]+entry[2], &host) {
+		var host, port string
+		if entry == nil || !decode(entry[1]+entry[2], &host) || !decode(entry[3], &port) {
 			return false
 		}
-		a.hosts, a.ports = append(a.hosts, host), append(a.ports, entry[3])
+		a.hosts, a.ports = append(a.hosts, host), append(a.ports, port)
 		list, more = list[len(entry[0]):], entry[4] != ""
 	}
 	last := len(a.ports) - 1
