@@ -48,10 +48,14 @@ type Direct struct {
 
 // NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
 func NewDirect(address string, login postgres.ReadLogin) (*Direct, error) {
-	if _, err := postgres.ParsePQ(address, connstring.PGX); err != nil {
+	dialect := connstring.PGX // as the listener reads it
+	if _, err := postgres.ParsePQ(address, dialect); err != nil {
+		dialect = connstring.PQ // a plus may stand for a space, as in datestyle=ISO,+MDY
+	}
+	if _, err := postgres.ParsePQ(address, dialect); err != nil {
 		return nil, fmt.Errorf("DirectURL: %w", err)
 	}
-	connector := &cuttable{Connector: postgres.Connector{Address: address, Dialect: connstring.PGX, Login: login, Bulk: true, Settings: map[string]string{
+	connector := &cuttable{Connector: postgres.Connector{Address: address, Dialect: dialect, Login: login, Bulk: true, Settings: map[string]string{
 		"plan_cache_mode": "force_generic_plan",
 		"jit":             "off", // compiling takes longer than running
 		// A plan made for an empty table would still scan the whole table when it has millions of rows.

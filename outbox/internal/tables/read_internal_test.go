@@ -190,6 +190,13 @@ func TestDirectURLIsNotRepeatedInErrors(t *testing.T) {
 	require.NotContains(t, err.Error(), "hidden-example")
 }
 
+// url.Values writes the space as a plus. The relay must start with a URL that its pool on lib/pq accepts.
+func TestADirectURLMayBeWrittenForLibPQ(t *testing.T) {
+	direct, err := NewDirect("postgres://u@127.0.0.1/d?datestyle=ISO%2C+MDY", nil)
+	require.NoError(t, err)
+	direct.Close()
+}
+
 // A read returns exactly the written values, and distinguishes null from empty.
 func TestEventComesBackFromItsRecordToTheByte(t *testing.T) {
 	t.Parallel()
