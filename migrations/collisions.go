@@ -35,7 +35,8 @@ func (m *migrator) requireFreeNames(version int) string {
 	var constraints []string
 	if version == 0 {
 		relations = append(relations, without(sequences, []string{"schema_version_id_seq"})...)
-		constraints = append(objects.Find(usedConstraint, pending), "outbox_pkey") // by this name, writers recognise a repeated event_id
+		constraints = without(objects.Find(usedConstraint, pending), []string{"outbox_valid"}) // a migration gives that name itself
+		constraints = append(constraints, "outbox_pkey")                                       // by this name, writers recognise a repeated event_id
 	}
 
 	var signatures, whole []string

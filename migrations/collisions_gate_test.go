@@ -83,3 +83,10 @@ func TestGrantsLeaveTheRightToCreateTablesOnlyInASharedSchema(t *testing.T) {
 		require.Equal(t, c.keeps, testkit.Scan[bool](t, i.admin, "select has_schema_privilege($1, $2, 'create')", i.reader, c.schema), c.schema)
 	}
 }
+
+func TestAConstraintThatMillraceNamesItselfIsNoCollision(t *testing.T) {
+	t.Parallel()
+	db, _ := testkit.Database(t)
+	testkit.Exec(t, db, "create schema shop; create table shop.ours (n int constraint outbox_valid check (n > 0))")
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: "shop"}))
+}
