@@ -34,6 +34,9 @@ func (d Dialect) parseURL(scheme, text string) (Address, error) {
 	}
 	var valid bool
 	a.parameters, valid = d.readQuery(query)
+	if d == PQ && len(a.ports) > 1 { // a list of hosts with their own ports overrides these parameters
+		a.parameters = slices.DeleteFunc(a.parameters, func(p parameter) bool { return p.name == "host" || p.name == "port" })
+	}
 	_, stray := strayAt(login+hosts, rest[len(hosts):])
 	stray = stray || strings.Contains(hosts, "@")
 	switch {
