@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -158,7 +159,15 @@ func TestAFunctionThatReturnsDuringALongListCommitsNoneOfIt(t *testing.T) {
 func TestAFunctionsOwnRollbackStatementIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	for name, begin := range map[string]call{"OpenDB": viaSQL(s.db, outbox.JoinTx), "pgxtx": viaPGX(s.pool, pgxtx.Join)} {
+	conn, err := pgx.Connect(t.Context(), s.dsn)
+	require.NoError(t, err)
+	defer conn.Close(t.Context())
+	for name, begin := range map[string]call{
+		"OpenDB":       viaSQL(s.db, outbox.JoinTx),
+		"pool":         viaPGX(s.pool, pgxtx.Join),
+		"wrapped pool": viaPGX(struct{ pgxtx.Beginner }{s.pool}, pgxtx.Join),
+		"connection":   viaPGX(conn, pgxtx.Join),
+	} {
 		err := begin(t.Context(), func(ctx context.Context) error {
 			require.NoError(t, s.record("lost", nil)(ctx))
 			return query(ctx, "rollback")

@@ -80,7 +80,7 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 	if err := cmp.Or(ctx.Err(), deserted, scope.Lost()); err != nil { // here it is certain that no COMMIT was sent; after Commit it would not be
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
-	endedByFn := tx.Conn().PgConn().TxStatus() == 'I' // after fn's own ROLLBACK statement, pgx would report a successful COMMIT
+	endedByFn := isIdle(db, tx) // after fn's own ROLLBACK statement, pgx would report a successful COMMIT
 	err = commit(ctx, db, tx)
 	switch {
 	case err == nil && endedByFn:
@@ -95,6 +95,14 @@ func run(ctx context.Context, db Beginner, level pgx.TxIsoLevel, fn func(ctx con
 		return fmt.Errorf("pgxtx: commit: %w", err)
 	}
 	return fmt.Errorf("pgxtx: commit: %w: %w", outbox.ErrOutcomeUnknown, postgres.MarkLost(err))
+}
+
+// isIdle reports whether the session of tx is in no transaction. It asks only pgx's own types, because a mock has no connection.
+func isIdle(db Beginner, tx pgx.Tx) bool {
+	_, pooled := tx.(*pgxpool.Tx)
+	_, acquired := db.(*pgxpool.Conn)
+	_, single := db.(*pgx.Conn)
+	return (pooled || acquired || single) && tx.Conn().PgConn().TxStatus() == 'I'
 }
 
 // commit fails if a synchronous standby may lack tx.

@@ -109,6 +109,20 @@ func TestTransactionsOfAnyTypeAreToldApart(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, s.events())
 }
 
+// mock is a pool and its transaction, as in a team's unit test. It has no connection, so its other methods panic.
+type mock struct{ pgx.Tx }
+
+func (m mock) BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error) { return m, nil }
+func (mock) Commit(context.Context) error                             { return nil }
+func (mock) Rollback(context.Context) error                           { return nil }
+
+func TestAMockOfThePoolNeedsNoConnection(t *testing.T) {
+	t.Parallel()
+	require.NotPanics(t, func() {
+		require.NoError(t, pgxtx.Join(t.Context(), mock{}, func(context.Context, pgx.Tx) error { return nil }))
+	})
+}
+
 func TestReconnectTakesAReadOnlyConnectionOutOfThePool(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
