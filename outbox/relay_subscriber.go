@@ -72,6 +72,9 @@ type clusterSlot = transport.Cluster //nolint:unused // as its field
 // NewSubscriber returns a relay that works with any forwarder and publisher. It emits one envelope for each event, one at a time
 // in each shard. When the envelope is acknowledged, it writes a receipt without partition and offset. Nothing runs before
 // Subscribe. The logger may be nil.
+//
+// An envelope's context ends when the relay loses its lease or gives way. Stop sending then: another relay may already send newer events.
+// After Close, an emitted envelope still has CloseTimeout to finish.
 func NewSubscriber(db *sql.DB, config SubscriberConfig, logger watermill.LoggerAdapter) (*Subscriber, error) {
 	return newSubscriber(db, config, logger, false)
 }
