@@ -33,7 +33,7 @@ func (c *lateCalls) start(ctx context.Context, t *testing.T, pool *sql.DB) {
 			return err
 		})
 	}()
-	assert.NoError(t, <-debited)
+	assert.NoError(t, <-debited) //nolint:testifylint // an effect does not run on the test's goroutine
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.waiting = append(c.waiting, func() error {

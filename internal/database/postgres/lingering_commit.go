@@ -32,7 +32,7 @@ func Linger(ctx context.Context) (l *Lingering, stop func()) {
 	if ctx.Done() == nil || ctx.Err() != nil { // ctx never ends, or no COMMIT will be sent
 		return l, func() {}
 	}
-	life, end := context.WithCancel(context.Background()) //nolint:gosec // life has no parent, and so holds nothing that end would free
+	life, end := context.WithCancel(context.Background()) // without a parent, it holds nothing that stop would have to free
 	l.life = life
 	detach := context.AfterFunc(ctx, func() {
 		if l.committing.Load() {
