@@ -76,7 +76,7 @@ func (l *loan) begin(ctx context.Context, start func(context.Context, *sql.Conn)
 	if ctx.Value(attendedKey{}) != nil {
 		ctx, l.cancel = context.WithTimeout(ctx, longestCall)
 	}
-	if l.conn, err = acquireFor(ctx, l.db); err != nil {
+	if l.conn, err = acquireFor(withoutLinger(ctx), l.db); err != nil {
 		l.cancel()
 		return ExplainRefusal(err)
 	}

@@ -44,6 +44,15 @@ func Linger(ctx context.Context) (l *Lingering, stop func()) {
 	return l, func() { detach() }
 }
 
+// withoutLinger returns the caller's own context if ctx is a Lingering. The wait for a connection must use that context, or a PoolWatch
+// could not tell that its end has interrupted this wait.
+func withoutLinger(ctx context.Context) context.Context {
+	if l, ok := ctx.(*Lingering); ok {
+		return l.Context
+	}
+	return ctx
+}
+
 // Done implements context.Context.
 func (l *Lingering) Done() <-chan struct{} { return l.life.Done() }
 
