@@ -109,16 +109,21 @@ func (s *groupSubscription) leaveNow() {
 	if id == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), leavePatience)
+	if _, err := s.requestLeave(context.Background(), id); err != nil {
+		s.logger.Info("Cannot leave the consumer group; its partitions move after the session timeout", watermill.LogFields{"error": err.Error()})
+	}
+}
+
+// requestLeave asks the group to remove the member with that id.
+func (s *groupSubscription) requestLeave(ctx context.Context, id string) (*kmsg.LeaveGroupResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, leavePatience)
 	defer cancel()
 	request := kmsg.NewPtrLeaveGroupRequest()
 	request.Group, request.MemberID = s.config.ConsumerGroup, id
 	member := kmsg.NewLeaveGroupRequestMember()
 	member.MemberID = id // without the instance id, by which a fenced member could remove its successor
 	request.Members = append(request.Members, member)
-	if _, err := request.RequestWith(ctx, s.client); err != nil {
-		s.logger.Info("Cannot leave the consumer group; its partitions move after the session timeout", watermill.LogFields{"error": err.Error()})
-	}
+	return request.RequestWith(ctx, s.client)
 }
 
 // renew subscribes again in the two cases where the client would never continue reading. In the first, the topic was deleted and

@@ -85,7 +85,7 @@ type SubscriberConfig struct {
 	HandOverTimeout time.Duration
 
 	// SessionTimeout is how long the group waits for a silent member before it reassigns the member's partitions. By default,
-	// brokers require at least 6 s. Default: 45 s.
+	// brokers require at least 6 s. Default: 45 s. A pipeline's other members usually remove a killed member within seconds.
 	SessionTimeout time.Duration
 
 	// InstanceID names this process in its group, which Kafka calls static membership. After a kill, a process with the same

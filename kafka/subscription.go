@@ -162,6 +162,8 @@ func (s *groupSubscription) run(ctx context.Context, closing <-chan struct{}) {
 	stopper.Go(func() { s.logIfMissing(polling) })
 	stopper.Go(func() { s.watchJoining(polling) })
 	stopper.Go(func() { s.countPartitions(polling) })
+	stopWatching := s.watchMembers()
+	defer stopWatching()
 	stopKeeping := s.keepOffsets(ctx)
 	s.open(polling)
 	if s.config.ConsumerGroup == "" {

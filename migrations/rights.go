@@ -94,7 +94,7 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
-		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy",
+		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
@@ -121,7 +121,7 @@ var (
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
-		"begin_reading()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
+		"begin_reading()", "guard_presence()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
 		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
 	}
 	functions = slices.Concat(commonFunctions, privateFunctions)
@@ -177,6 +177,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_receipt_batch", "INSERT", "shard bucket positions kafka_partitions kafka_offsets attempts topic claim_version"),
 		on("outbox_relay", "SELECT DELETE"), on("outbox_relay", "INSERT", "relay_id name lease_ms lease_until carrier broker"), on("outbox_relay", "UPDATE", "lease_until"),
 		on("outbox_relay", "UPDATE", "cluster_id"),
+		on("process_presence", "SELECT DELETE"), on("process_presence", "INSERT", "scope name lock"), // a trigger limits the scope
 		on("outbox_shard", "SELECT"),
 		on("outbox_shard", "UPDATE", "relay_id claim_id claim_version frontier_snapshot frontier_position anchor takeovers suspect suspect_tries"),
 		on("outbox_parked", "SELECT DELETE"),
@@ -229,6 +230,7 @@ var rights = map[Purpose][]Right{
 		// It declares itself, and leaves an event that it has no route for to a process that has one.
 		on("declare_consumers(uuid, text, jsonb)", "EXECUTE"), on("inbox_process", "SELECT"), on("inbox_route", "SELECT"),
 		on("inbox", "INSERT UPDATE", "unrouted_type skip"),
+		on("process_presence", "SELECT DELETE"), on("process_presence", "INSERT", "scope name lock"), // a trigger limits the scope
 		on("inbox_suspect", "SELECT DELETE"), on("inbox_suspect", "INSERT", "consumer event_id crashes process"),
 		on("inbox_suspect", "UPDATE", "crashes process noted_at"),
 		on("inbox_stuck", "SELECT INSERT DELETE"), on("inbox_stuck", "UPDATE", "state last_error lease_until"),

@@ -97,6 +97,10 @@ func (s *Subscriber) runSession(closing <-chan struct{}, l *listener, own *table
 	s.stats.registered.Add(1)
 	defer s.stats.registered.Add(-1)
 	k.extend(entered)
+	if l != nil {
+		stopWatching := s.watchRelays(r)
+		defer stopWatching()
+	}
 	sess := &session{
 		sub: s, emit: emit, engine: engine.New(s.config.forEngine(), limit), keeper: k, register: r,
 		reader: tables.NewReader(s.db, own, s.config.Schema, r.Anchor), progress: tables.NewProgressStore(s.db, own, s.config.Schema, r.Anchor),

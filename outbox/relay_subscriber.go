@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/presence"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -277,6 +278,7 @@ func (s *Subscriber) relay(stop <-chan struct{}, emit func(*session, *Batch)) {
 	if s.config.DirectURL != "" {
 		l = newListener(s.config, s.logger)
 		l.stats, l.freed, l.config.DB = s.stats, s.freed, s.db
+		l.config.Presence = presence.Of(s.db, s.config.Schema)
 		l.start()
 		defer l.Close()
 		own, _ = tables.NewDirect(s.config.DirectURL, s.config.ReadDirectLogin) // validated

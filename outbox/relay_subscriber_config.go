@@ -42,6 +42,9 @@ type SubscriberConfig struct {
 	// with prepared statements. It also records which events were sent, if its database role has that right. It closes after 14 s without
 	// events, and reopens when events flow again. To change that time, set pool_max_conn_idle_time in the string.
 	//
+	// The first connection also holds an advisory lock. If the process is killed, other processes see that the lock is free, and take over
+	// within seconds.
+	//
 	// Give the address of the server itself, never that of a pooler in transaction mode. The string never appears in logs or
 	// errors. RunOnce does not use it. Write sslmode in it: pgx opens the first connection, and by default allows plain text.
 	DirectURL string

@@ -4,6 +4,7 @@ package recovery_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -80,6 +81,7 @@ type replica struct {
 	Broker               pipeline.Broker
 	Brokers              []string
 	WorkTime             time.Duration
+	Timeouts             time.Duration // the relay's lease and the consumer's session; 0 = the default, and sessionTimeout
 	Calls                bool
 }
 
@@ -120,7 +122,8 @@ func runReplica(settings string) error {
 		cancel()
 	}()
 	config := pipeline.Config{Broker: r.Broker, Brokers: r.Brokers, NoDeadLetterRecords: true, HandlerTimeout: time.Hour}
-	config.Subscriber.SessionTimeout = sessionTimeout
+	config.Subscriber.SessionTimeout = cmp.Or(r.Timeouts, sessionTimeout)
+	config.Forwarder.Outbox.Lease = r.Timeouts
 	p, err := pipeline.Open(ctx, r.DSN, config, watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stdout, nil))))
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/presence"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/internal/wakeup"
 )
@@ -34,6 +35,7 @@ type Config struct {
 
 	// DirectURL is an address of the database without a pooler in between. The subscribers share one connection to it, on which the
 	// relays of other processes wake them. Default: none, so those relays' events wait for up to SubscriberConfig.SaveInterval.
+	// If the process is killed, the end of that connection lets other processes take its cursors before their lease has ended.
 	DirectURL string
 
 	// ReadDirectLogin returns the user and password for each connection to DirectURL. Default: those of the address.
@@ -100,7 +102,7 @@ func (b *Broker) join(s *logSubscription) {
 	if b.listener == nil && b.config.DirectURL != "" {
 		b.listener = wakeup.Listen(wakeup.Config{
 			URL: b.config.DirectURL, ReadLogin: b.config.ReadDirectLogin, Channel: b.channel(), Logger: b.logger, DB: b.db,
-			MinBackoff: minBackoff, MaxBackoff: maxBackoff, OnNotified: b.notified,
+			MinBackoff: minBackoff, MaxBackoff: maxBackoff, OnNotified: b.notified, Presence: presence.Of(b.db, b.config.Schema),
 		})
 	}
 }

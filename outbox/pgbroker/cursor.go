@@ -8,14 +8,19 @@ import (
 	"math"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/presence"
 )
 
 const (
 	clockSQL = `select {{schema}}.clock()`
 	endSQL   = `select {{schema}}.log_end($1::text) from {{schema}}.require_anchor($2::text)`
+
+	endLeasesSQL = `update {{schema}}.inbox_cursor set lease_until = {{schema}}.clock() where owner = $1::text::uuid and lease_until > {{schema}}.clock()`
 )
 
 var (
@@ -44,6 +49,8 @@ type cursor interface {
 	take(ctx context.Context) (place, error)
 	save(ctx context.Context, at place) (end int64, err error)
 	release(ctx context.Context, at place, to *offer) error // to nil = to any process
+	// watchOwners ends the leases of killed processes, and lets others end this one's lease if this process is killed.
+	watchOwners(logger watermill.LoggerAdapter) (stop func())
 }
 
 // newCursor takes a nil process unless the subscription runs under Millrace's own consumer.
@@ -84,6 +91,18 @@ func (c storedCursor) release(ctx context.Context, at place, to *offer) error {
 	return c.ask(ctx, saveSQL, []any{0, at.next, at.anchor}, &at.end)
 }
 
+func (c storedCursor) watchOwners(logger watermill.LoggerAdapter) (stop func()) {
+	return presence.Watch(c.broker.db, c.broker.config.Schema, presence.Holder{
+		Scope: presence.CursorScope, Name: func() string { return c.owner }, Release: c.endLeases, Logger: logger,
+	})
+}
+
+// endLeases frees all cursors of another owner, and reports whether that owner had any.
+func (c storedCursor) endLeases(ctx context.Context, owner string) (had bool, err error) {
+	ended, err := postgres.Affected(postgres.Exec(ctx, c.broker.db, c.broker.statement(endLeasesSQL), owner))
+	return ended > 0, err
+}
+
 func (c storedCursor) ask(ctx context.Context, template string, args []any, places ...any) error {
 	err := c.broker.ask(ctx, template, append([]any{c.consumer, c.topic, c.owner}, args...), places...)
 	if errors.Is(err, sql.ErrNoRows) {
@@ -122,3 +141,6 @@ func (c *memoryCursor) release(_ context.Context, at place, _ *offer) error {
 	c.left = at
 	return nil
 }
+
+// watchOwners does nothing, because a listener waits for no other process.
+func (*memoryCursor) watchOwners(watermill.LoggerAdapter) (stop func()) { return func() {} }

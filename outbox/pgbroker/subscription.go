@@ -76,6 +76,8 @@ func (s *logSubscription) run(ctx context.Context) {
 		return
 	}
 	defer s.workers.Start()()
+	stopWatching := s.cursor.watchOwners(s.logger)
+	defer stopWatching()
 	closing, closed := postgres.Outlast(ctx, s.config.CloseTimeout) // this also limits a move that has begun before
 	defer closed()
 	context.AfterFunc(closing, s.workers.GiveUp)

@@ -20,7 +20,8 @@ var renewals attachment.Map[pgxpool.Pool, *renewal]
 type PoolState struct {
 	// Database is the pool's last answer to the question which database it reaches, or nil.
 	Database atomic.Pointer[string]
-	// Notes has what consumers need to log a mistake of the program once. As in a context, each package has its own types of keys.
+	// Notes has what other packages keep for the pool, such as the mistakes that they have logged. As in a context, each package has
+	// its own types of keys.
 	Notes sync.Map
 
 	levelAsked, driverReported atomic.Bool

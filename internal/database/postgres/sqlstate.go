@@ -56,6 +56,7 @@ const (
 	ConnectionClass    = "08"
 	DataClass          = "22"
 	AuthorizationClass = "28"
+	RollbackClass      = "40"
 	ResourcesClass     = "53"
 	InterventionClass  = "57" // an administrator, a time limit or a shutdown
 	SystemClass        = "58" // outside PostgreSQL

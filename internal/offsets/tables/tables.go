@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/presence"
 	"github.com/millrace-go/millrace/internal/offsets"
 )
 
@@ -32,6 +33,7 @@ var (
 // Offsets implements offsets.Table. It is safe for concurrent use.
 type Offsets struct {
 	db                          *sql.DB
+	schema                      string
 	load, recovery, begin, save string
 }
 
@@ -40,7 +42,7 @@ func New(db *sql.DB, schema string) *Offsets {
 	fill := func(template string) string {
 		return strings.Replace(postgres.Statement(template, schema), "{{incarnation}}", postgres.Statement(incarnationSQL, schema), 1)
 	}
-	return &Offsets{db: db, load: fill(loadSQL), recovery: fill(recoverSQL), begin: fill(beginSQL), save: fill(saveSQL)}
+	return &Offsets{db: db, schema: schema, load: fill(loadSQL), recovery: fill(recoverSQL), begin: fill(beginSQL), save: fill(saveSQL)}
 }
 
 // Load implements offsets.Table.
@@ -82,6 +84,11 @@ func (o *Offsets) Save(ctx context.Context, topic offsets.Topic, steps []offsets
 	}
 	doubted, err := postgres.Collect(ctx, o.db, func(n *int32) []any { return []any{n} }, o.save, topic.Consumer, topic.Name, topic.ID, string(encoded))
 	return doubted, Error(err)
+}
+
+// Watch is presence.Watch in this database, for a member of a consumer group.
+func (o *Offsets) Watch(member presence.Holder) (stop func()) {
+	return presence.Watch(o.db, o.schema, member)
 }
 
 // Look returns the database's id, and the stored offsets of every consumer that it knows, by consumer and topic. A topic that is

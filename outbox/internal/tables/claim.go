@@ -42,6 +42,8 @@ const (
 	// announceSQL notifies the listening relays, unless the queue is half full: a full queue would fail the statement.
 	announceSQL = `select pg_notify($1::text, $2::text) where pg_notification_queue_usage() < 0.5`
 
+	endLeaseSQL = `update {{schema}}.outbox_relay set lease_until = {{schema}}.clock() where relay_id = $1::text::uuid and lease_until > {{schema}}.clock()`
+
 	clusterSQL = `update {{schema}}.outbox_relay set cluster_id = $2::text where relay_id = $1::text::uuid`
 )
 
@@ -141,6 +143,15 @@ func (r *Register) Renew(ctx context.Context, dead []string) (Census, error) {
 		c.Mine = append(c.Mine, engine.Token{Shard: o.Shard, ClaimID: o.ClaimID, ClaimVersion: o.ClaimVersion})
 	}
 	return c, nil
+}
+
+// EndLease ends the lease of another relay, and reports whether that relay had one.
+func (r *Register) EndLease(ctx context.Context, id string) (had bool, err error) {
+	ended, err := postgres.Affected(postgres.Exec(ctx, r.db, loadSQL(endLeaseSQL, r.schema), id))
+	if err != nil {
+		return false, fmt.Errorf("end a lease: %w", err)
+	}
+	return ended > 0, nil
 }
 
 // StoreCluster tells the other relays which cluster this one sends to.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"os"
 	"sync/atomic"
@@ -16,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
+	"github.com/millrace-go/millrace/internal/database/presence"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
@@ -27,6 +26,9 @@ const (
 
 	// answerBound limits the wait for the server when connecting, and for LISTEN and probes.
 	answerBound = 10 * time.Second
+
+	// pingBound limits the question whether the pool fails too. The listener holds no lock meanwhile, so its process looks killed.
+	pingBound = time.Second
 
 	// maxChannel is how long a channel's name may be, in bytes.
 	maxChannel = 63
@@ -45,6 +47,8 @@ type Config struct {
 	Channel   string
 	Logger    watermill.LoggerAdapter
 	DB        *sql.DB // if this pool fails too, its user logs the outage; may be nil
+
+	Presence *presence.Process // the connection holds its lock; may be nil
 
 	MinBackoff, MaxBackoff     time.Duration
 	ProbeInterval, AnswerBound time.Duration // 0 = the default
@@ -110,6 +114,9 @@ func (l *Listener) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		if l.config.Presence != nil {
+			l.config.Presence.Lost()
+		}
 		if !l.databaseAway(ctx) {
 			lost.Failed(l.config.Logger, wakeUpsLost, err, nil)
 		}
@@ -123,11 +130,14 @@ func (l *Listener) run(ctx context.Context) {
 	}
 }
 
-// databaseAway reports whether the pool fails too.
+// databaseAway reports whether the pool fails too. It does not wait for a full pool.
 func (l *Listener) databaseAway(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, l.config.AnswerBound)
+	if l.config.DB == nil || postgres.Exhausted(l.config.DB) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(l.config.AnswerBound, pingBound))
 	defer cancel()
-	return l.config.DB != nil && postgres.Ping(ctx, l.config.DB) != nil
+	return postgres.Ping(ctx, l.config.DB) != nil
 }
 
 // Nudge sends a signal, unless a signal is waiting.
@@ -145,8 +155,14 @@ func (l *Listener) listen(ctx context.Context, connected func()) error {
 	if err != nil {
 		return err
 	}
+	closing := ctx
 	ctx, fail := context.WithCancelCause(ctx)
-	context.AfterFunc(ctx, func() { conn.Conn.Close() })
+	context.AfterFunc(ctx, func() {
+		if closing.Err() != nil {
+			l.sayFarewell(conn)
+		}
+		conn.Conn.Close()
+	})
 	answers, received := make(chan struct{}, 1), make(chan struct{})
 	go func() {
 		defer close(received)
@@ -201,26 +217,6 @@ func (l *Listener) receive(conn *pgconn.HijackedConn, answers chan<- struct{}) e
 			Nudge(answers)
 		}
 	}
-}
-
-func (l *Listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
-	config, err := Parse(l.config.URL)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, l.config.AnswerBound*time.Duration(1+len(config.Fallbacks))) // the first host may be silent
-	defer cancel()
-	if err := l.config.ReadLogin.Into(ctx, &config.User, &config.Password); err != nil {
-		return nil, err
-	}
-	conn, err := pgconn.ConnectConfig(ctx, config)
-	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-		err = connecting.Unwrap() // without user and database
-	}
-	if err != nil {
-		return nil, postgres.HideLogin(l.config.URL, connstring.PGX, err)
-	}
-	return conn.Hijack()
 }
 
 // ask sends a statement and waits for its answer. It does not use conn.Frontend, which belongs to receive.

@@ -1,0 +1,156 @@
+package presence
+
+import (
+	"context"
+	"database/sql"
+	_ "embed"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+const (
+	// interval is the pause between two looks.
+	interval = time.Second
+	// refusedInterval follows a look that the server has refused, as before "migrate up". The server logs each refusal.
+	refusedInterval = time.Minute
+
+	// killedAfter is how many looks in a row must find a name absent. Meanwhile, a living process locks again or withdraws its names.
+	killedAfter = 3
+	// forgetAfter is the number of looks after which an absent name is deleted, even if no process has released its work.
+	forgetAfter = 60
+)
+
+//go:embed sql/compare.sql
+var compareSQL string
+
+// signature is a row of the table process_presence.
+type signature struct{ scope, name string }
+
+// watcher runs the looks of a process. One goroutine owns it.
+type watcher struct {
+	process *Process
+	db      *sql.DB
+
+	misses    map[signature]int // how many looks in a row have found each name absent
+	forgotten []string          // the next look deletes these names
+	// disturbed is set if this process has had trouble with the database since its last complete look. Living processes may have
+	// had the same trouble.
+	disturbed bool
+}
+
+func (w *watcher) run(ctx context.Context) {
+	pause := interval
+	for {
+		select {
+		case <-time.After(pause):
+		case <-w.process.lost:
+			w.disturbed = true
+		case <-ctx.Done():
+			return
+		}
+		pause = interval
+		holders, login := w.process.currentHolders(), w.process.login.Load()
+		if len(holders) == 0 || login == nil {
+			continue
+		}
+		err := w.look(ctx, holders, *login)
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		w.disturbed = true
+		holders[0].Logger.Debug("Cannot look for processes that have ended", watermill.LogFields{"error": err.Error()})
+		if isRefusal(err) {
+			pause = refusedInterval
+		}
+	}
+}
+
+// isRefusal reports whether the server would answer the next look with the same error.
+func isRefusal(err error) bool {
+	switch postgres.Class(err) {
+	case "", postgres.ConnectionClass, postgres.ResourcesClass, postgres.InterventionClass, postgres.SystemClass, postgres.RollbackClass:
+		return false
+	}
+	return true
+}
+
+// look updates the process's own names, and judges the absent names of others.
+func (w *watcher) look(ctx context.Context, holders []*Holder, login Login) error {
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	held, absent, err := w.compare(ctx, holders)
+	if err != nil {
+		return err
+	}
+	w.process.signed.Store(held)
+	before := w.misses
+	w.misses, w.forgotten = map[signature]int{}, nil
+	if !held {
+		w.disturbed = true
+		return nil
+	}
+
+	// If this process cannot log in, as on a full server, a living process could not lock again either.
+	isSuspect := func(s signature) bool { return before[s] < killedAfter && holderOf(holders, s.scope) != nil }
+	inDoubt := w.disturbed || slices.ContainsFunc(absent, isSuspect) && login(ctx) != nil
+	w.disturbed = false
+	for _, s := range absent {
+		w.misses[s] = before[s] + 1
+		// In doubt, the name is deleted without a takeover. A living process signs it again, and a dead one gets its whole timeout.
+		if inDoubt || w.judge(ctx, holderOf(holders, s.scope), s) {
+			w.forgotten = append(w.forgotten, s.name)
+		}
+	}
+	return nil
+}
+
+// compare runs compare.sql. held says whether this process has its lock.
+func (w *watcher) compare(ctx context.Context, holders []*Holder) (held bool, absent []signature, err error) {
+	scopes, names := []string{}, []string{}
+	for _, h := range holders {
+		if name := h.Name(); name != "" {
+			scopes = append(scopes, h.Scope)
+			names = append(names, name)
+		}
+	}
+	forgotten := append([]string{}, w.forgotten...) // a nil slice would be NULL
+	absent, err = postgres.Collect(ctx, w.db, func(s *signature) []any { return []any{&held, &s.scope, &s.name} },
+		postgres.Statement(compareSQL, w.process.schema), w.process.lock, pq.Array(scopes), pq.Array(names), pq.Array(forgotten))
+	return held, slices.DeleteFunc(absent, func(s signature) bool { return s.name == "" }), err
+}
+
+// judge releases the work of a name that has been absent for long enough. It reports whether the name needs no further look.
+// h is nil if the process has no holder of that scope.
+func (w *watcher) judge(ctx context.Context, h *Holder, s signature) (done bool) {
+	if w.misses[s] >= forgetAfter {
+		return true
+	}
+	if w.misses[s] < killedAfter || h == nil {
+		return false
+	}
+	fields := watermill.LogFields{"scope": s.scope, "name": s.name}
+	had, err := h.Release(ctx, s.name)
+	if err != nil {
+		h.Logger.Debug("Cannot release the work of a process that has ended", fields.Add(watermill.LogFields{"error": err.Error()}))
+		return false
+	}
+	if had {
+		h.Logger.Info("Another process was killed or has lost the database, so its work is taken over now", fields)
+	}
+	return true
+}
+
+// holderOf returns a holder of the scope, or nil.
+func holderOf(holders []*Holder, scope string) *Holder {
+	for _, h := range holders {
+		if h.Scope == scope {
+			return h
+		}
+	}
+	return nil
+}

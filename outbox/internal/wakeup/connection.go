@@ -1,0 +1,87 @@
+package wakeup
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
+)
+
+// connect opens the listener's connection, which holds the process's lock.
+func (l *Listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
+	conn, err := l.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.lock(ctx, conn); err != nil {
+		return nil, err
+	}
+	return conn.Hijack()
+}
+
+func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
+	config, err := Parse(l.config.URL)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.config.AnswerBound*time.Duration(1+len(config.Fallbacks))) // the first host may be silent
+	defer cancel()
+	if err := l.config.ReadLogin.Into(ctx, &config.User, &config.Password); err != nil {
+		return nil, err
+	}
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+		err = connecting.Unwrap() // without user and database
+	}
+	if err != nil {
+		return nil, postgres.HideLogin(l.config.URL, connstring.PGX, err)
+	}
+	return conn, nil
+}
+
+// lock returns an error only if the connection is lost. Wake-ups also work if the server refuses the lock.
+func (l *Listener) lock(ctx context.Context, conn *pgconn.PgConn) error {
+	if l.config.Presence == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.config.AnswerBound)
+	defer cancel()
+	err := l.config.Presence.Lock(ctx, conn, l.tryLogin)
+	if err == nil || conn.IsClosed() {
+		return err
+	}
+	l.config.Logger.Info("If this process is killed, others wait for its leases to end", watermill.LogFields{"error": err.Error()})
+	return nil
+}
+
+// tryLogin is the listener's presence.Login.
+func (l *Listener) tryLogin(ctx context.Context) error {
+	conn, err := l.open(ctx)
+	if err != nil {
+		return err
+	}
+	return conn.Close(ctx)
+}
+
+// sayFarewell sends the process's last statement. It does not wait for the answer, so a silent server cannot delay Close.
+func (l *Listener) sayFarewell(conn *pgconn.HijackedConn) {
+	if l.config.Presence == nil {
+		return
+	}
+	statement := l.config.Presence.Farewell()
+	if statement == "" {
+		return
+	}
+	sender := pgproto3.NewFrontend(nil, conn.Conn) // conn.Frontend belongs to receive
+	sender.Send(&pgproto3.Query{String: statement})
+	sender.Send(&pgproto3.Terminate{})
+	if err := sender.Flush(); err != nil { // it fits into the socket's buffer
+		l.config.Logger.Debug("Cannot tell other processes that this one stops", watermill.LogFields{"error": err.Error()})
+	}
+}

@@ -1,0 +1,26 @@
+package outbox
+
+import (
+	"context"
+
+	"github.com/millrace-go/millrace/internal/database/presence"
+	"github.com/millrace-go/millrace/outbox/internal/tables"
+	"github.com/millrace-go/millrace/outbox/internal/wakeup"
+)
+
+// watchRelays ends the leases of killed relays, and lets other relays end this one's lease if its process is killed.
+func (s *Subscriber) watchRelays(r *tables.Register) (stop func()) {
+	return presence.Watch(s.db, s.config.Schema, presence.Holder{
+		Scope:  presence.RelayScope,
+		Name:   func() string { return r.RelayID },
+		Logger: s.logger,
+		Release: func(ctx context.Context, id string) (had bool, err error) {
+			had, err = r.EndLease(ctx, id)
+			if err != nil {
+				return false, err
+			}
+			wakeup.Nudge(s.freed)
+			return had, nil
+		},
+	})
+}
