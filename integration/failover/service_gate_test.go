@@ -33,7 +33,9 @@ const (
 	bankTablesSQL = `create table account (id int primary key, deposits int not null default 0, open bool not null default true);
 		create table effect (seq bigserial primary key, account int, deposit int, replica int);
 		create index on effect (account, deposit)`
-	depositSQL = "update account set deposits = deposits + 1 where id = $1 and open returning deposits"
+	// An account takes at most five deposits ahead of its effects. On a busy machine, the backlog would otherwise grow without end.
+	depositSQL = `update account set deposits = deposits + 1
+		where id = $1 and open and deposits < 5 + (select coalesce(max(deposit), 0) from effect where account = $1) returning deposits`
 	// The pause lets many accidents meet an open transaction.
 	effectSQL = "insert into effect (account, deposit, replica) select $1::int, $2::int, $3::int from pg_sleep(0.01)"
 )
@@ -85,7 +87,7 @@ func (s bankService) write(ctx context.Context, p *pipeline.Pipeline) {
 		<-ticks
 		account := s.Replica*accountsPerReplica + n%accountsPerReplica
 		err := p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error { return s.deposit(ctx, tx, p, account) })
-		if err != nil && !errors.Is(err, sql.ErrNoRows) { // a closed account has no row
+		if err != nil && !errors.Is(err, sql.ErrNoRows) { // the account is closed, or too far ahead
 			log.Print("a deposit failed: ", err)
 		}
 	}
