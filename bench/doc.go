@@ -13,6 +13,7 @@
 // handler. That needs Linux. docs/reference/figures.md has the method.
 //
 //	go run . queues
+//	go run . queues --backlog-only --events 3000 --payload-bytes 20000
 //
 // Further contenders run only if you name them. They compare a router of your own with Consume, and with plain Watermill on Kafka:
 //
@@ -40,4 +41,9 @@
 //
 //	go run . faults
 //	go run . faults --faults kill,outage --contenders millrace-one-shard
+//
+// Two of the faults meet a service on PostgreSQL alone, and one on watermill-sql: a kill, and a start behind a backlog. The backlog
+// measures the peak of the process's memory, on Linux. These two need no Java.
+//
+//	go run . faults --faults kill-alone,backlog-alone
 package main

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -56,25 +57,50 @@ func faultContenders() map[string]faultContender {
 	}
 }
 
+func faultContenderNamed(name string) faultContender {
+	all := faultContenders()
+	maps.Copy(all, aloneContenders())
+	return all[name]
+}
+
+func isMillrace(contender string) bool { return strings.HasPrefix(contender, nameMillrace) }
+
 // faultOptions are the flags of "faults".
 type faultOptions struct {
 	options
 
-	faults   []fault
-	duration time.Duration
+	faults, aloneFaults []fault
+	duration            time.Duration
+	backlogEvents       int
+}
+
+// cast returns the chosen contenders that meet a chosen fault.
+func (o faultOptions) cast() (onKafka, alone []string) {
+	for _, name := range o.contenders {
+		_, isAlone := aloneContenders()[name]
+		if isAlone && len(o.aloneFaults) > 0 {
+			alone = append(alone, name)
+		}
+		if !isAlone && len(o.faults) > 0 {
+			onKafka = append(onKafka, name)
+		}
+	}
+	return onKafka, alone
 }
 
 func parseFaults(args []string) (faultOptions, error) {
 	o := faultOptions{options: defaults()}
-	known := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameOneShard}
+	known := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameOneShard, nameSQL, nameAlone}
+	all := slices.Concat(kafkaFaults(), aloneFaults())
 	var names []string
-	for _, f := range allFaults() {
+	for _, f := range all {
 		names = append(names, f.name)
 	}
 	flags := flag.NewFlagSet("bench faults", flag.ContinueOnError)
 	contenders := flags.String("contenders", strings.Join(known, ","), "with commas between")
 	faults := flags.String("faults", strings.Join(names, ","), "with commas between")
 	flags.DurationVar(&o.duration, "duration", 15*time.Second, "how long a fault lasts, if it ends by itself")
+	flags.IntVar(&o.backlogEvents, "backlog-events", 5000, "events of 20 kB that wait in backlog-alone")
 	flags.StringVar(&o.out, "out", o.out, "file for the results as JSON, \"\" = none")
 	flags.BoolVar(&o.embedded, "embedded-kafka", false, "use the embedded Kafka, whose figures mean nothing: to try the program out")
 	flags.DurationVar(&o.timeout, "timeout", 20*time.Minute, "give up after")
@@ -87,25 +113,42 @@ func parseFaults(args []string) (faultOptions, error) {
 	if o.duration <= 0 {
 		return o, fmt.Errorf("duration: %s is not positive", o.duration)
 	}
+	if o.backlogEvents < 1 || o.backlogEvents > maxBacklogEvents {
+		return o, fmt.Errorf("backlog-events: %d is not between 1 and %d", o.backlogEvents, maxBacklogEvents)
+	}
 	for name := range strings.SplitSeq(*faults, ",") {
 		i := slices.Index(names, name)
 		if i < 0 {
 			return o, fmt.Errorf("faults: %q is not one of %q", name, names)
 		}
-		o.faults = append(o.faults, allFaults()[i])
+		if i < len(kafkaFaults()) {
+			o.faults = append(o.faults, all[i])
+		} else {
+			o.aloneFaults = append(o.aloneFaults, all[i])
+		}
 	}
 	o.contenders = strings.Split(*contenders, ",")
-	return o, o.validate(known)
+	if err := o.validate(known); err != nil {
+		return o, err
+	}
+	onKafka, alone := o.cast()
+	if len(onKafka)+len(alone) == 0 {
+		return o, fmt.Errorf("no contender meets these faults: %s and %s meet those that end in -alone, and no others", nameSQL, nameAlone)
+	}
+	return o, nil
 }
 
-// compareFaults runs all contenders at the same time, because they mostly wait. They share only Kafka.
+// compareFaults runs the contenders on Kafka at the same time, because they mostly wait. They share only Kafka. Those on PostgreSQL alone
+// follow one by one, because a backlog would slow the others.
 func compareFaults(ctx context.Context, o faultOptions, say func(format string, args ...any)) (r faultResults, err error) {
 	dir, err := os.MkdirTemp("", "millrace-bench-kafka-")
 	if err != nil {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	broker, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: dir, Temporary: true, Real: !o.embedded})
+	onKafka, alone := o.cast()
+	needsJava := !o.embedded && len(onKafka) > 0
+	broker, err := service.StartKafka(ctx, service.KafkaConfig{StateDir: dir, Temporary: true, Real: needsJava})
 	if err != nil {
 		return r, err
 	}
@@ -116,20 +159,31 @@ func compareFaults(ctx context.Context, o faultOptions, say func(format string, 
 	}
 	defer client.Close()
 
-	r = faultResults{Kafka: broker.Source(), Seconds: o.duration.Seconds(), Results: make([]faultResult, len(o.contenders))}
-	group, ctx := errgroup.WithContext(ctx)
-	for i, name := range o.contenders {
+	r = faultResults{Kafka: broker.Source(), Seconds: o.duration.Seconds(), BacklogEvents: o.backlogEvents, Results: make([]faultResult, len(onKafka))}
+	group, running := errgroup.WithContext(ctx)
+	for i, name := range onKafka {
 		group.Go(func() (err error) {
 			s := &stage{brokers: broker.Brokers(), client: client, say: say}
-			r.Results[i], err = s.meetFaults(ctx, o, name)
+			r.Results[i], err = s.meetFaults(running, o, name, o.faults)
 			return err
 		})
 	}
-	return r, group.Wait()
+	if err := group.Wait(); err != nil {
+		return r, err
+	}
+	for _, name := range alone {
+		s := &stage{brokers: broker.Brokers(), client: client, say: say}
+		result, err := s.meetFaults(ctx, o, name, o.aloneFaults)
+		if err != nil {
+			return r, err
+		}
+		r.Alone = append(r.Alone, result)
+	}
+	return r, nil
 }
 
 // meetFaults gives a contender its own PostgreSQL, because an outage and an open transaction affect a whole server.
-func (s *stage) meetFaults(ctx context.Context, o faultOptions, name string) (r faultResult, err error) {
+func (s *stage) meetFaults(ctx context.Context, o faultOptions, name string, faults []fault) (r faultResult, err error) {
 	dir, err := os.MkdirTemp("", "millrace-bench-postgres-")
 	if err != nil {
 		return r, err
@@ -147,10 +201,13 @@ func (s *stage) meetFaults(ctx context.Context, o faultOptions, name string) (r 
 	defer func() { err = errors.Join(err, s.db.Close()) }()
 	s.db.SetMaxIdleConns(0) // the outage would break an idle connection
 
-	c := faultContenders()[name]
+	c := faultContenderNamed(name)
 	r = faultResult{Contender: name, Settings: c.settings, Postgres: s.postgres.Source()}
-	for i, f := range o.faults {
-		t := &faultTurn{stage: s, service: c, duration: o.duration, outcome: faultOutcome{Fault: f.name}}
+	for i, f := range faults {
+		t := &faultTurn{
+			stage: s, service: c, duration: o.duration, backlogEvents: o.backlogEvents,
+			consumers: 1, expected: usualEffects(), outcome: faultOutcome{Fault: f.name},
+		}
 		err := s.inTurn(ctx, name, i+1, func(base *turn) error {
 			t.turn = base
 			return t.take(ctx, f)

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -24,5 +25,25 @@ func TestFaultsAreCountedFromTheEffectTable(t *testing.T) {
 	for _, one := range r.Results {
 		got := one.Outcomes[0]
 		require.Equal(t, []int{3, 2, 1}, []int{got.Lost, got.Duplicated, got.Reordered}, one.Contender)
+	}
+}
+
+func TestBothServicesOnPostgreSQLAloneSurviveAKillAndABacklog(t *testing.T) {
+	const events = 30
+	o, err := parseFaults(strings.Fields(fmt.Sprint("--faults kill-alone,backlog-alone --duration 100ms --backlog-events ", events)))
+	require.NoError(t, err)
+	r, err := compareFaults(t.Context(), o, t.Logf)
+	require.NoError(t, err)
+	require.Empty(t, r.Results)
+	require.Len(t, r.Alone, 2)
+	var shown strings.Builder
+	require.NoError(t, r.show(&shown))
+	for _, one := range r.Alone {
+		kill, backlog := one.Outcomes[0], one.Outcomes[1]
+		require.False(t, kill.trouble() || backlog.trouble(), shown.String())
+		require.LessOrEqual(t, *kill.Meanwhile, faultEvents/2, "the kill came too late for %s", one.Contender)
+		require.Equal(t, events*backlogConsumers, backlog.Handled, one.Contender)
+		require.Positive(t, backlog.PeakMiB, one.Contender)
+		require.Contains(t, shown.String(), one.Settings)
 	}
 }

@@ -23,6 +23,7 @@ const (
 	failAll   flagFile = "fail-all"
 	pause     flagFile = "pause"  // from the middle event on, the handler waits between its insert and its commit
 	paused    flagFile = "paused" // the handler's answer to pause
+	slow      flagFile = "slow"   // the handler takes slowHandlerTime
 )
 
 var errPlanned = errors.New("the handler fails as planned")
@@ -44,14 +45,17 @@ func (f flagFile) isSet(dir string) (bool, error) {
 type serviceSettings struct {
 	Contender, Consumer, Topic, Database, Dir string
 	Brokers                                   []string
+	Consumers                                 int
 	RelayOnly                                 bool
 }
 
 func runService(ctx context.Context, s serviceSettings) error {
-	t := &queueTurn{turn: &turn{id: s.Consumer, topic: s.Topic, brokers: s.Brokers}, dsn: s.Database, eventsPerEffect: 1}
+	t := &queueTurn{turn: &turn{id: s.Consumer, topic: s.Topic, brokers: s.Brokers}, dsn: s.Database, eventsPerEffect: 1, consumers: s.Consumers}
 	t.logLevel.Set(slog.LevelInfo)
-	t.afterEffect = func(ctx context.Context, n int) error { return errors.Join(s.failIfAsked(n), s.pauseIfAsked(ctx, n)) }
-	q, err := faultContenders()[s.Contender].open(ctx, t, s.RelayOnly)
+	t.afterEffect = func(ctx context.Context, n int) error {
+		return errors.Join(s.failIfAsked(n), s.pauseIfAsked(ctx, n), s.delayIfAsked(ctx))
+	}
+	q, err := faultContenderNamed(s.Contender).open(ctx, t, s.RelayOnly)
 	if err != nil {
 		return err
 	}
@@ -68,6 +72,14 @@ func (s serviceSettings) failIfAsked(n int) error {
 		return errPlanned
 	}
 	return nil
+}
+
+func (s serviceSettings) delayIfAsked(ctx context.Context) error {
+	asked, err := slow.isSet(s.Dir)
+	if err != nil || !asked {
+		return err
+	}
+	return backoff.Sleep(ctx, slowHandlerTime)
 }
 
 func (s serviceSettings) pauseIfAsked(ctx context.Context, n int) error {

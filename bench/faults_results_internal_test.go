@@ -47,8 +47,54 @@ func TestARowTellsDelayedPoisonedAndLostEventsApart(t *testing.T) {
 }
 
 func TestFaultsRefusesBadFlags(t *testing.T) {
-	for _, args := range []string{"--faults flood", "--contenders river", "--duration 0s", "kill"} {
+	for _, args := range []string{
+		"--faults flood", "--contenders river", "--duration 0s", "kill",
+		"--backlog-events 0", "--faults kill-alone --contenders " + nameOneShard, "--faults kill --contenders " + nameSQL,
+	} {
 		_, err := parseFaults(strings.Fields(args))
 		require.Error(t, err, args)
 	}
+}
+
+func TestEachContenderMeetsOnlyTheFaultsOfItsBroker(t *testing.T) {
+	allOnKafka, allAlone := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameOneShard}, []string{nameSQL, nameAlone}
+	for args, want := range map[string][2][]string{
+		"":                             {allOnKafka, allAlone},
+		"--faults kill":                {allOnKafka, nil},
+		"--faults backlog-alone":       {nil, allAlone},
+		"--contenders " + nameOneShard: {{nameOneShard}, nil},
+	} {
+		o, err := parseFaults(strings.Fields(args))
+		require.NoError(t, err, args)
+		onKafka, alone := o.cast()
+		require.Equal(t, want, [2][]string{onKafka, alone}, args)
+	}
+}
+
+func TestABacklogIsJudgedForEachConsumerAndOnlyOnMillrace(t *testing.T) {
+	twoEventsForTwoConsumers := expectation{effects: 4, keys: 2}
+	for name, c := range map[string]struct {
+		effects []int64
+		trouble bool
+	}{
+		"a consumer is ahead": {effects: []int64{1, 3, 0, 2}},
+		"lost":                {effects: []int64{0, 1, 2}, trouble: true},
+		"doubled":             {effects: []int64{0, 1, 2, 3, 3}, trouble: true},
+		"reordered":           {effects: []int64{0, 3, 2, 1}, trouble: true},
+	} {
+		var o faultOutcome
+		o.compare(c.effects, twoEventsForTwoConsumers)
+		of := func(contender string) faultResults {
+			return faultResults{Alone: []faultResult{{Contender: contender, Outcomes: []faultOutcome{o}}}}
+		}
+		require.Equal(t, c.trouble, of(nameAlone).trouble(), name)
+		require.False(t, of(nameSQL).trouble(), name)
+	}
+}
+
+func TestARowOnPostgreSQLAloneHasTheWaitAndThePeak(t *testing.T) {
+	o := faultOutcome{Fault: "f", Handled: 96, WaitSeconds: 3.14, Lost: 4, Duplicated: 2, Reordered: 1}
+	require.Equal(t, strings.Fields("f c 96 3.1 - 4 2 1"), strings.Fields(o.aloneRow("c")))
+	o.PeakMiB = 60.2
+	require.Equal(t, strings.Fields("f c 96 3.1 60 4 2 1"), strings.Fields(o.aloneRow("c")))
 }

@@ -26,11 +26,10 @@ type fault struct {
 	steps func(t *faultTurn) []step
 }
 
-func allFaults() []fault {
+// kafkaFaults are the faults that faultContenders meet.
+func kafkaFaults() []fault {
 	return []fault{
-		{"kill", func(t *faultTurn) []step {
-			return []step{t.pauseHalfway, t.kill, t.clear(pause), t.countMeanwhile, t.start, t.afterPassingFault, t.sendAgain}
-		}},
+		{"kill", func(t *faultTurn) []step { return append(t.killHalfway(), t.sendAgain) }},
 		{"outage", func(t *faultTurn) []step {
 			return []step{
 				t.pauseHalfway, t.awaitSent, sleep(lingerTime), // or the result would depend on what the relay sends again
@@ -53,6 +52,10 @@ func allFaults() []fault {
 			return []step{t.leaveUnread, t.deleteRecords, t.start, t.probe, t.recovery(remedyPatience, t.service.expired)}
 		}},
 	}
+}
+
+func (t *faultTurn) killHalfway() []step {
+	return []step{t.pauseHalfway, t.kill, t.clear(pause), t.countMeanwhile, t.start, t.afterPassingFault}
 }
 
 func (t *faultTurn) afterPassingFault(ctx context.Context) error {

@@ -30,12 +30,15 @@ const (
 type faultTurn struct {
 	*turn
 
-	stage    *stage
-	service  faultContender
-	duration time.Duration
-	process  *process // nil while the service is stopped
-	extras   int      // events with negative numbers
-	outcome  faultOutcome
+	stage         *stage
+	service       faultContender
+	duration      time.Duration
+	backlogEvents int
+	consumers     int // of the next process
+	expected      expectation
+	process       *process // nil while the service is stopped
+	extras        int      // events with negative numbers
+	outcome       faultOutcome
 }
 
 type step = func(context.Context) error
@@ -70,7 +73,7 @@ func (t *faultTurn) take(ctx context.Context, f fault) (err error) {
 		return err
 	}
 	effects, err := t.effects(ctx)
-	t.outcome.conclude(effects)
+	t.outcome.compare(effects, t.expected)
 	return err
 }
 
@@ -83,7 +86,8 @@ func (t *faultTurn) startRelay(context.Context) error { return t.startProcess(tr
 
 func (t *faultTurn) startProcess(relayOnly bool) error {
 	command, err := childCommand(serviceMarker, serviceSettings{
-		Contender: t.contender, Consumer: t.id, Topic: t.topic, Database: t.database.String(), Dir: t.dir, Brokers: t.brokers, RelayOnly: relayOnly,
+		Contender: t.contender, Consumer: t.id, Topic: t.topic, Database: t.database.String(), Dir: t.dir, Brokers: t.brokers,
+		Consumers: t.consumers, RelayOnly: relayOnly,
 	})
 	if err == nil {
 		t.process, err = start(command, filepath.Join(t.dir, "service.log"))
@@ -99,7 +103,8 @@ func (t *faultTurn) stop(context.Context) error {
 	if err := t.process.stop(); err != nil {
 		return err
 	}
-	if state := t.process.command.ProcessState; t.contender == nameOneShard && !state.Success() {
+	state := t.process.command.ProcessState
+	if isMillrace(t.contender) && !state.Success() {
 		return fmt.Errorf("the service did not stop cleanly (%s)%s", state, tail(t.process.log))
 	}
 	return nil
@@ -189,7 +194,7 @@ func (t *faultTurn) settle(ctx context.Context, quiet time.Duration, count func(
 		if events != last {
 			last, moved = events, time.Now()
 		}
-		return events == faultEvents || time.Since(moved) > quiet, err
+		return events == t.expected.effects || time.Since(moved) > quiet, err
 	})
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -13,8 +14,9 @@ import (
 )
 
 const (
-	maxRate     = 10_000
-	notMeasured = "-"
+	maxRate       = 10_000
+	maxEventBytes = 100_000
+	notMeasured   = "-"
 )
 
 // queueContender is a way from a business transaction to a handler.
@@ -69,6 +71,7 @@ type queueOptions struct {
 	duration    time.Duration // of the steady flow
 	rate        int           // of the steady flow
 	lone        int
+	eventBytes  int // 0 means payloadBytes
 	backlogOnly bool
 	warmUp      bool // the rate leaves out the backlog's first fifth
 	rtt, commit time.Duration
@@ -88,12 +91,15 @@ func parseQueues(args []string) (queueOptions, error) {
 	flags.BoolVar(&o.backlogOnly, "backlog-only", false, "measure neither the steady flow nor lone events")
 	flags.IntVar(&o.lone, "lone-events", 15, "events that are written one by one, for their latency")
 	flags.IntVar(&o.keys, "keys", aggregates, "keys of the backlog")
+	flags.IntVar(&o.eventBytes, "payload-bytes", payloadBytes, "about the size of an event's JSON")
 	o.defineDistance(flags)
 	err := o.parse(flags, args, namesOf(allQueueContenders()))
 	switch {
 	case err != nil:
 	case o.rate < 1 || o.rate > maxRate:
 		err = fmt.Errorf("rate: %d is not between 1 and %d", o.rate, maxRate)
+	case o.eventBytes < bytesBesideNote || o.eventBytes > maxEventBytes:
+		err = fmt.Errorf("payload-bytes: %d is not between %d and %d", o.eventBytes, bytesBesideNote, maxEventBytes)
 	case o.duration < o.flowInterval() || o.lone < 1:
 		err = fmt.Errorf("duration, lone-events: at least %s and 1", o.flowInterval())
 	default:
@@ -117,6 +123,8 @@ func (o queueOptions) validateDistance() error {
 	return nil
 }
 
+func (o queueOptions) payload() int { return cmp.Or(o.eventBytes, payloadBytes) }
+
 func (o queueOptions) flowInterval() time.Duration { return time.Second / time.Duration(o.rate) }
 
 // queueResults is the whole comparison of queues.
@@ -125,6 +133,7 @@ type queueResults struct {
 	Kafka       string        `json:"kafka"`
 	Events      int           `json:"events"`
 	Keys        int           `json:"keys"`
+	Payload     int           `json:"payload_bytes"`
 	RTTMS       float64       `json:"rtt_ms"`
 	CommitMS    float64       `json:"commit_ms"`
 	Rate        int           `json:"flow_per_second"`
@@ -144,6 +153,7 @@ type queueResult struct {
 func compareQueues(ctx context.Context, o queueOptions, say func(format string, args ...any)) (queueResults, error) {
 	r := queueResults{
 		Events: o.events, Keys: o.keys, RTTMS: o.rtt.Seconds() * 1000, CommitMS: o.commit.Seconds() * 1000, Rate: o.rate, BacklogOnly: o.backlogOnly,
+		Payload: o.payload(),
 	}
 	contenders := slices.DeleteFunc(append(allQueueContenders(), orderedContenders()...), func(c queueContender) bool {
 		return !slices.Contains(o.contenders, c.name)
@@ -199,6 +209,7 @@ func (r queueResults) show(out io.Writer) error {
 	notes := []string{
 		"", fmt.Sprintf("Medians and ranges of the runs, with a backlog of %d events. %s; %s", r.Events, r.Postgres, r.Kafka),
 		fmt.Sprintf("Keys of the backlog: %d. Added to a round trip: %g ms, and to a commit: %g ms.", r.Keys, r.RTTMS, r.CommitMS),
+		fmt.Sprintf("An event has about %d bytes.", r.Payload),
 	}
 	for _, one := range r.Results {
 		lost, duplicated, reordered := one.faults()

@@ -25,7 +25,10 @@ import (
 
 var errNoTransaction = errors.New("the message has no transaction")
 
-// change is the event that every queue encodes and decodes. Its JSON has about payloadBytes.
+// bytesBesideNote is about the size of a change's JSON without its note.
+const bytesBesideNote = 50
+
+// change is the event that every queue encodes and decodes.
 type change struct {
 	Event int    `json:"event"`
 	Order string `json:"order_id"`
@@ -33,7 +36,7 @@ type change struct {
 }
 
 func (t *queueTurn) newChange(n int) change {
-	return change{n, aggregate(n, t.keysAt(n)), strings.Repeat("x", payloadBytes-50)}
+	return change{n, aggregate(n, t.keysAt(n)), strings.Repeat("x", t.options.payload()-bytesBesideNote)}
 }
 
 // keysAt returns the number of keys at the nth event. After the backlog there are always many, because writers overlap and may

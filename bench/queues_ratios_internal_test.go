@@ -31,3 +31,16 @@ func TestARateThatWritesNoEventIsRefused(t *testing.T) {
 		require.Error(t, err, flags)
 	}
 }
+
+func TestEventsHaveAboutTheChosenSize(t *testing.T) {
+	for args, size := range map[string]int{"": payloadBytes, "--payload-bytes 20000": 20_000} {
+		o, err := parseQueues(strings.Fields(args))
+		require.NoError(t, err)
+		turn := queueTurn{options: o}
+		msg, err := turn.newChange(0).message()
+		require.NoError(t, err)
+		require.InDelta(t, size, len(msg.Payload), 10, args)
+	}
+	_, err := parseQueues(strings.Fields("--payload-bytes 10"))
+	require.ErrorContains(t, err, "payload-bytes: 10 is not between")
+}

@@ -77,6 +77,7 @@ type queueTurn struct {
 	moved      chan struct{}
 
 	eventsPerEffect int
+	consumers       int        // of the topic; only aloneContenders read it
 	gaps            *rand.Rand // if it is nil, the events of a flow have equal gaps
 	// afterEffect may be nil. book calls it between the insert for the nth event and the commit.
 	afterEffect func(ctx context.Context, n int) error

@@ -20,7 +20,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// orderService is the program of "end-to-end" and "faults". It has an outbox, a relay to Kafka, and a handler that skips duplicates.
+// orderService is the program of "end-to-end" and "faults". It has an outbox and a handler that skips duplicates. Most also
+// have a relay to Kafka.
 type orderService interface {
 	createTables(ctx context.Context, t *turn) error
 	publish(tx *sql.Tx, topic string, msg *message.Message) error
@@ -30,12 +31,10 @@ type orderService interface {
 
 // placeOrder is the business transaction. It uses database/sql alone, so that Watermill pays for none of Millrace's code.
 func placeOrder(ctx context.Context, s orderService, db *sql.DB, topic string, c change) error {
-	encoded, err := json.Marshal(c)
+	msg, err := c.message()
 	if err != nil {
 		return err
 	}
-	msg := message.NewMessage(watermill.NewUUID(), encoded)
-	msg.Metadata.Set(event.PartitionKeyKey, c.Order)
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -48,6 +47,16 @@ func placeOrder(ctx context.Context, s orderService, db *sql.DB, topic string, c
 		return err
 	}
 	return tx.Commit()
+}
+
+func (c change) message() (*message.Message, error) {
+	encoded, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	msg := message.NewMessage(watermill.NewUUID(), encoded)
+	msg.Metadata.Set(event.PartitionKeyKey, c.Order)
+	return msg, nil
 }
 
 func (t *turn) poisonTopic() string { return t.topic + ".dlq" }
