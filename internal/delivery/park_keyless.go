@@ -10,31 +10,54 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
+// The pause between two polls of awaitRefillFollowers doubles from the first value to the second.
+const (
+	minFollowersPause = 10 * time.Millisecond
+	maxFollowersPause = time.Second
+)
+
 //go:embed sql/followers_run.sql
 var followersRunSQL string
 
-// awaitRefillFollowers keeps an event without a key in its partition, while the inbox delivers those that have waited behind a refill.
-// They come from all partitions, but run one after the other. If new events kept joining them, a busy topic would never catch up.
+// awaitRefillFollowers lets a topic catch up after a refill of events without a key. Call it before you store an event as blocked.
+// It returns at once for an event with a key.
+//
+// A refill keeps events without a key in order by storing them under one placeholder key. New events without a key are stored behind
+// them, as followers. The followers come from all partitions, but share that key, so they run one at a time. On a busy topic, new
+// events would arrive faster than the followers finish, and the key would never become free.
+//
+// So once the refilled events are done, a new event waits here, in its partition, while the inbox delivers the followers.
 func (s *Settler) awaitRefillFollowers(d *Delivery) error {
-	e := d.event
-	if e.Delivery.Key != nil {
+	if d.event.Delivery.Key != nil {
 		return nil
 	}
-	defer s.waits.Wait(d.watched()).End()
-	waiting, stop := untilStopping(d.ctx, nil)
-	defer stop()
+	wait := s.waits.Wait(d.watched())
+	defer wait.End()
+	untilStop, cancel := untilStopping(d.ctx, nil)
+	defer cancel()
 	for polls := 1; ; polls++ {
-		var run bool
-		ctx, cancel := postgres.Settling(d.ctx)
-		err := postgres.QueryRow(ctx, s.DB, postgres.Statement(followersRunSQL, s.Schema), e.Consumer, e.Delivery.Topic, columns.WaitHash(nil)).Scan(&run)
-		cancel()
-		switch {
-		case err != nil:
+		running, err := s.refillFollowersRun(d)
+		if err != nil {
 			return failure.Infrastructure("ask for the events behind a refill", err)
-		case !run:
+		}
+		if !running {
 			return nil
-		case backoff.Sleep(waiting, backoff.Doubled(polls, 10*time.Millisecond, time.Second)) != nil:
+		}
+		pause := backoff.Doubled(polls, minFollowersPause, maxFollowersPause)
+		if backoff.Sleep(untilStop, pause) != nil {
 			return errStopping
 		}
 	}
+}
+
+// refillFollowersRun reports whether the inbox is delivering the followers of the placeholder key. The answer is false if the key is
+// free, if a refilled event is unfinished, or if the first follower has not changed for a minute. So a stuck follower does not
+// block the partitions.
+func (s *Settler) refillFollowersRun(d *Delivery) (running bool, err error) {
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	query := postgres.Statement(followersRunSQL, s.Schema)
+	placeholderKey := columns.WaitHash(nil)
+	err = postgres.QueryRow(ctx, s.DB, query, d.event.Consumer, d.event.Delivery.Topic, placeholderKey).Scan(&running)
+	return running, err
 }
