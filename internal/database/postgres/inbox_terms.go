@@ -1,8 +1,12 @@
 package postgres
 
-// The row of a skipped event has the state 'done', because released programs know no other. So that state alone means only that the
-// consumer is finished with the event. A statement that means more uses one of these conditions on an inbox row with the alias i.
-// They are not SQL functions, because they also run in the databases of peers, which may have older tables.
+// This file has the terms for statements that read the inbox. A term is a piece of SQL that Statement puts in place of a name in
+// double braces. The terms are not SQL functions, because they also run in the databases of peers, which may have older tables.
+
+// These conditions tell a handled event from a skipped one. Each reads an inbox row with the alias i.
+//
+// An event is skipped if its consumer has no route for its type. Its row gets the state 'done', like the row of a handled event,
+// because released programs know no other state for it. So 'done' means only that the consumer is finished with the event.
 const (
 	// tookEffect is {{took_effect}}: a handler has committed for the event.
 	tookEffect = `(i.state = 'done' and not {{skipped}})`
@@ -10,29 +14,49 @@ const (
 	// skipped is {{skipped}}: the row is done, but no handler has run.
 	skipped = `(i.skip is not null)`
 
-	// owed is {{owed}}: nobody has refilled or dismissed the skip, and its type has a route now. A route counts if its process was
-	// seen within a minute of the consumer's last heartbeat, so the answer also holds for a stopped consumer.
+	// owed is {{owed}}: the event was skipped, but the consumer could handle it now. For example, a deploy has added a handler for the
+	// event's type. A skip is owed only while it is open: nobody has refilled or dismissed it.
 	owed = `(i.skip is not distinct from 'open' and exists (select from {{schema}}.inbox_process route ` +
-		`where route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types)) ` +
-		`and route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute' offset 0))`
+		`where ` + routeFitsEvent + ` and ` + routeIsCurrent + ` offset 0))`
+
+	// routeFitsEvent holds if the process with the alias route handles the event's type, by name or with a handler for all other types.
+	routeFitsEvent = `route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types))`
+
+	// routeIsCurrent holds if the process was seen within a minute of the consumer's last heartbeat. It does not compare with the
+	// present time, so a stopped consumer keeps the routes that it had last.
+	routeIsCurrent = `route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute'`
 )
 
-// replayedAt is {{replayed_at}}: when the inbox row i was last replayed, or null if it has never been dead. A dead letter had waited
-// for a person, so its wait counts from then. Each round changes updated_at, so that column serves only if the audit has no row.
+// replayedAt is {{replayed_at}}: the time of the last replay of the inbox row i, or null if the event has never been a dead letter.
+// Statements measure the wait of a replayed event from this time, because until then the event waited for a person.
+//
+// The time comes from the audit. Only if the audit has no row does updated_at serve instead, because each later round changes that column.
 // Index: audit_subject_idx.
 const replayedAt = `(case when i.deaths > 0 then coalesce((select max(a.at) from {{schema}}.audit a ` +
 	`where a.subject = i.consumer || '/' || i.event_id and a.action = 'inbox.replay'), i.updated_at) end)`
 
-// A replay can turn an undecodable record into an event with a row of its own. The record's row is then done, although no handler has run.
+// These terms find the result of a replay. Usually the replayed row has the result itself.
+//
+// The exception is a record that became a dead letter because it could not be decoded. If the replay can decode it, the event gets
+// a second row, under its real id. The record's row becomes done, although no handler has run, and points to the event's row.
 const (
-	// DecodedAs is {{decoded_as}}. In the column stack of the record's row, it stands before the id of the event's row.
+	// DecodedAs is {{decoded_as}}. It begins that pointer, which is stored in the column stack: "decoded as order-17".
 	DecodedAs = "decoded as "
 
-	// replayedRow is {{replayed_row}}: a subquery for the inbox row that has the result of the replay_event with the alias e. For a decoded
-	// record, that is its event's row, with deaths and rounds counted as if the replay had released that one. Index: inbox_pkey.
+	// replayedRow is {{replayed_row}}: a subquery for the inbox row with the result of the replay_event that has the alias e.
+	// Inside it, own is the replayed row, and i is the row with the result. They differ only for a decoded record. Index: inbox_pkey.
 	replayedRow = `(select i.consumer, i.event_id, i.topic, i.key_hash, i.state, i.skip, i.error_class, own.replay_id, ` +
-		`own.deaths + (i.event_id <> own.event_id and i.state = 'dead')::integer as deaths, i.rounds + (i.event_id <> own.event_id)::integer as rounds ` +
+		resultDeaths + ` as deaths, ` + resultRounds + ` as rounds ` +
 		`from (select * from {{schema}}.inbox where consumer = e.consumer and event_id = e.event_id offset 0) own cross join lateral ` +
-		`(select * from {{schema}}.inbox where consumer = e.consumer and event_id = case when own.state = 'done' and starts_with(own.stack, {{decoded_as}}) ` +
-		`then substr(own.stack, length({{decoded_as}}) + 1) else own.event_id end offset 0) i)`
+		`(select * from {{schema}}.inbox where consumer = e.consumer and event_id = ` + resultID + ` offset 0) i)`
+
+	// resultID is the id that the row own points to, or else its own id.
+	resultID = `case when own.state = 'done' and starts_with(own.stack, {{decoded_as}}) ` +
+		`then substr(own.stack, length({{decoded_as}}) + 1) else own.event_id end`
+
+	// resultDeaths counts the death of a decoded event as one more death of its record. A replay has failed if the deaths have risen.
+	resultDeaths = `own.deaths + (i.event_id <> own.event_id and i.state = 'dead')::integer`
+
+	// resultRounds counts the decoding as one round of the decoded event.
+	resultRounds = `i.rounds + (i.event_id <> own.event_id)::integer`
 )
