@@ -181,7 +181,8 @@ func (t *faultTurn) requireEachOnce(ctx context.Context) error {
 		return err
 	}
 	var o faultOutcome
-	if o.conclude(effects); o.trouble() {
+	o.conclude(effects)
+	if o.trouble() {
 		return fmt.Errorf("before the restore, %d events were lost, %d duplicated and %d out of order", o.Lost, o.Duplicated, o.Reordered)
 	}
 	return nil

@@ -152,7 +152,8 @@ func (c *chain) pass(place int, key string, content []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	began, first := c.began[key]
-	if c.took = append(c.took, time.Since(began)); first {
+	c.took = append(c.took, time.Since(began))
+	if first {
 		delete(c.began, key)
 		c.turn.took(1)
 	}

@@ -291,7 +291,8 @@ func (t *queueTurn) count(ctx context.Context, f *queueFigures) error {
 		first = t.options.events / 5
 	}
 	_, err = pgx.ForEachRow(rows, []any{&n, &at}, func() error {
-		if effects.Add(n, n%t.keysAt(n), 0); n >= first && n < t.options.events {
+		effects.Add(n, n%t.keysAt(n), 0)
+		if n >= first && n < t.options.events {
 			drain.Add(at)
 		}
 		return nil
