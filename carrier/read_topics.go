@@ -206,7 +206,8 @@ func (t *topics) readToEnd(ctx context.Context, topics []string) (ended []string
 		}
 		if p.ends == nil {
 			ends, err := t.ends(ctx, topic)
-			if t.note(topic, err); err != nil {
+			t.note(topic, err)
+			if err != nil {
 				continue
 			}
 			p.ends, p.movedAt = ends, time.Now()
