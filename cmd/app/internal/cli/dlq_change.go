@@ -113,7 +113,8 @@ func newDLQChange(
 		return errors.Join(failure, err, a.Document(report, report.show, counts.show))
 	})
 	flags.define(cmd)
-	if flags.filter.State = state; state == "" {
+	flags.filter.State = state
+	if state == "" {
 		flags.defineState(cmd, inbox.StateDead)
 	}
 	storeFlags(cmd)

@@ -157,9 +157,10 @@ key as --key to "dlq list --state waiting", "dlq retry" or "dlq discard --state 
 			if err != nil {
 				return err
 			}
-			if filter.Limit = limit; limit < 1 || limit > inbox.MaxPage {
+			if limit < 1 || limit > inbox.MaxPage {
 				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, inbox.MaxPage))
 			}
+			filter.Limit = limit
 			keys, err := d.store.Keys(ctx, filter)
 			if err != nil {
 				return err

@@ -63,7 +63,8 @@ Exit codes: 5 no such finding, 6 the count differs.`,
 			if f.Confirmed {
 				request.Expect = &f.Count
 			}
-			if request.DryRun = f.DryRun; f.DryRun {
+			request.DryRun = f.DryRun
+			if f.DryRun {
 				return nil
 			}
 			return checkBy(request.By)

@@ -60,7 +60,8 @@ func (a *App) printTables(sections []func(table.Writer)) error {
 	var tables []string
 	for n, show := range sections {
 		t := newTable(widthOf(a.Stdout))
-		if show(t); n == 0 || t.Length() > 0 {
+		show(t)
+		if n == 0 || t.Length() > 0 {
 			tables = append(tables, t.Render())
 		}
 	}

@@ -102,7 +102,8 @@ func (d dev) run(cmd *cobra.Command, args []string) error {
 	if err = checkLocal(cmd, c); err == nil {
 		code, err = d.serve(cmd.Context(), c, s, args)
 	}
-	if err = errors.Join(err, s.Close()); code != 0 {
+	err = errors.Join(err, s.Close())
+	if code != 0 {
 		return command.Exit{Code: code, Err: err}
 	}
 	return err

@@ -72,7 +72,8 @@ func (e *examination) addUncompared(ctx context.Context, check *Check) error {
 	found, err := uncompared.Search{DB: e.DB, Schema: e.config.Schema, Kafka: e.Kafka}.Among(ctx, consumers, topics)
 	var passed []string
 	for _, c := range found {
-		if err = cmp.Or(err, c.Err); len(c.EventIDs) > 0 {
+		err = cmp.Or(err, c.Err)
+		if len(c.EventIDs) > 0 {
 			passed = append(passed, fmt.Sprintf("%s has %s of %s behind its group's commit", c.Name, prose.Count(*c.Passed, "awaited event"), c.Topic))
 		}
 	}

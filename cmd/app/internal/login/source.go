@@ -48,8 +48,13 @@ func cached(fetch source) func(context.Context) (string, error) {
 				return "", ctx.Err()
 			}
 			now := time.Now()
-			if failure, due = err, now.Add(fetchPause); err == nil {
-				secret, due, expires = fresh, now.Add(min(lifetime/2, maxReuse)), now.Add(lifetime)
+			failure = err
+			if err != nil {
+				due = now.Add(fetchPause)
+			} else {
+				secret = fresh
+				due = now.Add(min(lifetime/2, maxReuse))
+				expires = now.Add(lifetime)
 			}
 		}
 		if failure != nil && !time.Now().Before(expires) {

@@ -158,7 +158,8 @@ func (n *numbers) rewind() {
 func (m *memory) watch(event sighting) error {
 	for _, n := range m.similar {
 		s := event
-		if n.number(&s); s.moved() {
+		n.number(&s)
+		if s.moved() {
 			return n.unsure(s.line)
 		}
 	}
@@ -180,7 +181,8 @@ func (m *memory) note(ctx context.Context, db postgres.Executor, b *batch) error
 			m.refused++
 			continue
 		}
-		if m.open.add(s.Content); len(m.head) < headSize || m.open.Length == headSize {
+		m.open.add(s.Content)
+		if len(m.head) < headSize || m.open.Length == headSize {
 			m.closeStretch()
 		}
 		// The list overflows only while nothing can be saved: before the first write, or without the tables.

@@ -201,7 +201,8 @@ func (s *sample) compare(n *numbers) (shared, movedLine int) {
 			continue
 		}
 		e := sighting{numbered: record, place: record.Number, line: int(record.FirstLine)}
-		if n.number(&e); e.recalled {
+		n.number(&e)
+		if e.recalled {
 			shared++
 		}
 		if movedLine == 0 && e.moved() {

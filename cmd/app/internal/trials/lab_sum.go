@@ -265,7 +265,8 @@ func (s *labSums) show(t table.Writer) {
 			for _, cell := range cells {
 				line = append(line, cell)
 			}
-			if t.AppendRow(line); row == 0 {
+			t.AppendRow(line)
+			if row == 0 { // the heading
 				t.AppendSeparator()
 			}
 		}
@@ -369,7 +370,8 @@ func (s *labSums) write(name string) error {
 			for _, cell := range row {
 				cells = append(cells, strings.ReplaceAll(cell, "|", `\|`))
 			}
-			if b.WriteString("| " + strings.Join(cells, " | ") + " |\n"); n == 0 {
+			b.WriteString("| " + strings.Join(cells, " | ") + " |\n")
+			if n == 0 { // the heading
 				b.WriteString("|" + strings.Repeat(" --- |", len(row)) + "\n")
 			}
 		}

@@ -70,7 +70,8 @@ func (t *turn) crashCaller(ctx context.Context) error {
 	if t.action == Kill || t.action == Stop {
 		explained = aggregates
 	}
-	if t.result.Observed["repeated_calls"] = repeated; repeated > explained {
+	t.result.Observed["repeated_calls"] = repeated
+	if repeated > explained {
 		t.result.add(fmt.Sprintf("%d calls were repeated, and the fault explains at most %d", repeated, explained))
 	}
 	if early > 0 {

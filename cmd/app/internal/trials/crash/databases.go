@@ -44,14 +44,16 @@ func restored(ctx context.Context, t *turn) error {
 	if err != nil {
 		return err
 	}
-	if t.result.Observed["effects_in_backup"] = left; left != aggregates {
+	t.result.Observed["effects_in_backup"] = left
+	if left != aggregates {
 		t.result.add(fmt.Sprintf("%d effects after the restore", left))
 	}
 	report, err := t.reconciliation(ctx)
 	if err != nil {
 		return err
 	}
-	if t.result.Observed["findings_before_start"] = report.AnomaliesTotal; report.Balanced {
+	t.result.Observed["findings_before_start"] = report.AnomaliesTotal
+	if report.Balanced {
 		t.result.add("the ledger balances although the restore has lost effects")
 	}
 	if _, err := t.round(ctx, 2, workerSpec{}); err != nil {
@@ -118,7 +120,8 @@ func twoDatabases(ctx context.Context, t *turn) error {
 			logged++
 		}
 	}
-	if t.result.Observed["errors_logged"] = logged; logged != 2 {
+	t.result.Observed["errors_logged"] = logged
+	if logged != 2 {
 		t.result.add(fmt.Sprintf("%d of 2 consumers logged the offsets of another database", logged))
 	}
 	if err := t.settle(ctx); err != nil {

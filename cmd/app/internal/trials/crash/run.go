@@ -203,7 +203,8 @@ func (s *stage) deadLetters(ctx context.Context, h lab.History, result *Result) 
 	}
 	dead := map[string]bool{}
 	for _, d := range h.DeadLetters {
-		if dead[d.EventID] = true; !told[d.EventID] {
+		dead[d.EventID] = true
+		if !told[d.EventID] {
 			result.add(fmt.Sprintf("dead letter %s is not on the topic of dead letters", d.EventID))
 		}
 	}
