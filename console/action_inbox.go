@@ -55,9 +55,10 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 	if s.Events != nil {
 		consumer, ids := s.Events[0].Consumer, []string(nil)
 		for _, e := range s.Events {
-			if ids = append(ids, e.EventID); e.Consumer != consumer {
+			if e.Consumer != consumer {
 				return // a command line names one consumer
 			}
+			ids = append(ids, e.EventID)
 		}
 		ch.command(command, ids, append(flags, "consumer", consumer)...)
 		return

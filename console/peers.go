@@ -80,7 +80,8 @@ func (c *console) beginPeers(ctx context.Context, p *page) (await func()) {
 	}
 	return func() {
 		reading.Wait()
-		if p.Peers = aside.Peers; aside.ReadAt.Before(p.ReadAt) {
+		p.Peers = aside.Peers
+		if aside.ReadAt.Before(p.ReadAt) {
 			p.ReadAt = aside.ReadAt
 		}
 	}
@@ -180,7 +181,9 @@ func (c *console) searchPeers(ctx context.Context, p *page, v *searchPage, text 
 		a.unknown = unknownPeers(s)
 		return a, err
 	})
-	if v.InPeers, v.Unknown = found.ids, found.unknown; slices.Contains(found.ids, text) {
+	v.InPeers = found.ids
+	v.Unknown = found.unknown
+	if slices.Contains(found.ids, text) {
 		p.redirect = link("event", "id", text)
 	}
 	if len(found.ids) > 0 {

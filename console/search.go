@@ -90,7 +90,8 @@ func (c *console) search(ctx context.Context, p *page) error {
 	}
 	if err == nil && len(v.Events) == 0 && text != "" && by == "" && p.Contents { // the text may be a tenant
 		var other searchPage
-		if err = c.searchCustomer(ctx, p, &other, inspection.Headers{Tenant: text}, before); len(other.Events)+len(other.OtherStates) > 0 {
+		err = c.searchCustomer(ctx, p, &other, inspection.Headers{Tenant: text}, before)
+		if len(other.Events)+len(other.OtherStates) > 0 {
 			p.redirect = link("search", "tenant", text)
 			return err
 		}
@@ -164,7 +165,8 @@ func (s searcher) list(ctx context.Context, by string) []string {
 	var ids pq.StringArray
 	var next int64
 	s.page.Heading = "Recent events"
-	if s.Row(ctx, s.File("search_recent"), []any{s.before, pageRows}, &ids, &next); next > 0 {
+	s.Row(ctx, s.File("search_recent"), []any{s.before, pageRows}, &ids, &next)
+	if next > 0 {
 		s.page.Next = link("search", "after", next)
 	}
 	return ids
