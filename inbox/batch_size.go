@@ -13,7 +13,8 @@ func (b *Batch) width() int { return max(b.widest-b.givenUp, transport.MinBatche
 // giveWay follows the lost race of a batch of n events, which began at that width. Races grow with the rows that all open transactions
 // lock together. Fewer transactions lower that number as well as smaller ones do, and keep the gain of sharing.
 func (b *Batch) giveWay(n, width int) {
-	if b.calm = 0; width > transport.MinBatchesAtOnce {
+	b.calm = 0
+	if width > transport.MinBatchesAtOnce {
 		b.givenUp = b.widest - max(b.width()/2, transport.MinBatchesAtOnce)
 	} else {
 		b.size = max(1, min(b.size, n/2))

@@ -38,7 +38,8 @@ func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
 	if !terms.NoHandler {
 		stop := t.store.keepClaim(t.ctx, first, t.limits.HandlerTimeout)
 		t.slot, err = t.store.pool.acquire(t.ctx, t.store.db, first)
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			return err
 		}
 	}
@@ -72,7 +73,8 @@ func (t *effectTx) end() {
 
 // extend cancels the transaction if it is still open after d and the time for a commit.
 func (t *effectTx) extend(d time.Duration) {
-	if d += postgres.SettleTimeout; t.lifetime == nil {
+	d += postgres.SettleTimeout
+	if t.lifetime == nil {
 		t.lifetime = time.AfterFunc(d, t.cancel)
 	} else {
 		t.lifetime.Reset(d)

@@ -166,7 +166,8 @@ func (t *soleTx) prepareOpening(due time.Duration) {
 		return
 	}
 	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
-	if t.opening = o; !t.event.Replayed {
+	t.opening = o
+	if !t.event.Replayed {
 		o.Statement, o.Args = t.store.query(markSQL), t.markArgs(due)
 		return
 	}

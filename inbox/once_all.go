@@ -112,7 +112,8 @@ func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx
 		_, err = t.returned(run, guard.Contained(func() error { return effect(&run.watch, t.tx) }))
 		t.queues, first.later = []*queue{&run.later}, &run.later
 		for _, m := range taken {
-			if m.wrote = true; err == nil {
+			m.wrote = true
+			if err == nil {
 				m.outcome = Applied
 			}
 		}

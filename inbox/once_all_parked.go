@@ -58,7 +58,8 @@ func (t *sharedTx) takeWaiting(members []*member) ([]*member, error) {
 	if err := errors.Join(json.Unmarshal(idList, &taken), json.Unmarshal(hashList, &keys.hashes)); err != nil {
 		return nil, err
 	}
-	if t.keys = keys; len(taken) == len(members) {
+	t.keys = keys
+	if len(taken) == len(members) {
 		return members, nil
 	}
 	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return !slices.Contains(taken, m.event.ID) }), nil

@@ -51,7 +51,8 @@ func (t *soleTx) takeStored(due time.Duration, returned []byte) (taken bool, err
 		o = new(postgres.Opening)
 		t.prepareTake(o, due, returned)
 		err = t.tx.QueryRowContext(t.ctx, o.Statement, o.Args...).Scan(o.Dest...)
-		if taken = err == nil; errors.Is(err, sql.ErrNoRows) {
+		taken = err == nil
+		if errors.Is(err, sql.ErrNoRows) {
 			err = nil
 		}
 	}

@@ -288,8 +288,10 @@ func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) erro
 // oneByOne uses Refill, which knows what to do if the database's encoding lacks a character.
 func (r *refilling) oneByOne(ctx context.Context) (added int, err error) {
 	for i, e := range r.events {
+		e.Consumer = r.consumer
+		e.Delivery.Topic = r.topic
 		hold := r.hold
-		if e.Consumer, e.Delivery.Topic = r.consumer, r.topic; r.keyHashOf(e) == nil {
+		if r.keyHashOf(e) == nil {
 			hold = 0
 		}
 		outcome, err := r.refillOne(ctx, e, r.places[i], hold, r.replaced)

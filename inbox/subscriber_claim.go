@@ -56,7 +56,8 @@ func (s *parkedSubscription) fill(ctx, handling context.Context, cutOff func()) 
 		free = 1 - s.inHand
 	}
 	if free == 0 {
-		if s.crowded.Store(true); s.taker != nil {
+		s.crowded.Store(true)
+		if s.taker != nil {
 			s.noteOutage(sliceErr)
 		}
 		return
@@ -64,7 +65,8 @@ func (s *parkedSubscription) fill(ctx, handling context.Context, cutOff func()) 
 	due, err := s.claim(handling, free)
 	s.noteOutage(errors.Join(sliceErr, err))
 	s.crowded.Store(due.more)
-	if s.floor = due.floor; s.taker != nil {
+	s.floor = due.floor
+	if s.taker != nil {
 		s.lowerFloor(sliceFloor)
 	}
 	for _, first := range due.events {

@@ -52,7 +52,8 @@ func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) 
 		s.undecoded.Failed(s.logger, transport.DecodingWaits, err, raw.logged.Fields())
 		return answer{claimed: raw, nacked: true, wait: wait}, true
 	}
-	if d.Undecodable = err; err != nil {
+	d.Undecodable = err
+	if err != nil {
 		raw.msg.SetContext(event.ContextWithDelivery(raw.msg.Context(), d))
 		return answer{}, false
 	}

@@ -37,7 +37,8 @@ func (s *Store) keepClaim(ctx context.Context, e *Event, due time.Duration) (sto
 	})
 	return func() {
 		cancel()
-		if renewing.Wait(); untilRenewal() <= 0 {
+		renewing.Wait()
+		if untilRenewal() <= 0 {
 			renew()
 		}
 	}

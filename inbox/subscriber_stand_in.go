@@ -50,8 +50,12 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 		return false
 	}
 	s.noteOutage(err)
-	if s.again++; err != nil || attended || !first.Valid || !first.Time.Equal(s.first) {
-		s.first, s.again = first.Time, 0
+	sameEventWaits := err == nil && !attended && first.Valid && first.Time.Equal(s.first)
+	if sameEventWaits {
+		s.again++
+	} else {
+		s.first = first.Time
+		s.again = 0
 	}
 	standsIn := s.again >= standInLooks || state.StandsIn && err == nil && !attended
 	if standsIn && !state.StandsIn {
