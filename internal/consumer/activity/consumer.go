@@ -302,7 +302,8 @@ func (c *Consumer) Stats() (stats Stats) {
 	for i := range c.spans {
 		switch s := &c.spans[i]; {
 		case s.overdue(now):
-			if stats.Overdue++; now.Sub(s.until(now)) >= MaxStandstill {
+			stats.Overdue++
+			if now.Sub(s.until(now)) >= MaxStandstill {
 				stats.Hung++
 			}
 		case s.kind == handling:
