@@ -146,7 +146,8 @@ func (r *request) markStuck() {
 		j = &jam{}
 		jams.of[r.db] = j
 	}
-	if j.stuck++; j.next.IsZero() {
+	j.stuck++
+	if j.next.IsZero() {
 		j.next = time.Now()
 	}
 }

@@ -135,8 +135,9 @@ func configForPGX(address string) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, errUnparsed
 	}
-	chosen := config.ConnectTimeout != 0
-	if err = adapt(config); !chosen {
+	hasOwnTimeout := config.ConnectTimeout != 0
+	err = adapt(config)
+	if !hasOwnTimeout {
 		skipSilentHosts(&config.Config)
 	}
 	return config, err
