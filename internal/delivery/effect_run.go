@@ -87,7 +87,8 @@ func (r *effectRun) withFollowUps(ctx context.Context, tx *sql.Tx) error {
 	defer r.notePublished()
 	// The outbox calls this function for each event that is published in tx, until followup.End.
 	followup.Begin(tx, func(topic string, msg *message.Message) {
-		if r.published.Store(true); follow != nil {
+		r.published.Store(true)
+		if follow != nil {
 			follow.complete(topic, msg)
 		}
 	})

@@ -38,10 +38,13 @@ func (f *Effect) warnOnce(d *Delivery, w *warning) {
 // notePublished remembers for the rest of the round that a run has written to the outbox. Each attempt in a user's chain has its own
 // Delivery, so the messageState remembers too.
 func (r *effectRun) notePublished() {
-	if d := r.delivery; r.published.Load() {
-		if d.published = true; d.msgState != nil {
-			d.msgState.published.Store(true)
-		}
+	if !r.published.Load() {
+		return
+	}
+	d := r.delivery
+	d.published = true
+	if d.msgState != nil {
+		d.msgState.published.Store(true)
 	}
 }
 

@@ -58,7 +58,8 @@ func messageStateOf(ctx context.Context) *messageState {
 		return nil
 	}
 	handler := message.HandlerNameFromCtx(ctx)
-	if state.taken.Do(func() { state.handler = handler }); state.handler != handler {
+	state.taken.Do(func() { state.handler = handler })
+	if state.handler != handler {
 		return nil
 	}
 	return state

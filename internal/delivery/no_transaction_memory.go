@@ -86,9 +86,10 @@ func (m *memory) take(key sameEvent) (_ *memo, left <-chan struct{}) {
 	found := m.memos[key]
 	switch {
 	case found == nil:
-		if found = (&memo{key: key}); m.memos == nil {
+		if m.memos == nil {
 			m.memos = map[sameEvent]*memo{}
 		}
+		found = &memo{key: key}
 		m.memos[key] = found
 	case found.taken != nil:
 		return nil, found.taken
@@ -106,7 +107,9 @@ func (m *memory) leave(d *Delivery) {
 		delete(p.answers.keys, d.event.ID)
 	}
 	close(own.taken)
-	if delete(m.memos, own.key); d.noTx.recorded || !own.handled && own.nacked == nil {
+	delete(m.memos, own.key)
+	needed := !d.noTx.recorded && (own.handled || own.nacked != nil)
+	if !needed {
 		return
 	}
 	maps.DeleteFunc(m.memos, func(_ sameEvent, other *memo) bool { return other.taken == nil && time.Since(other.left) > memoTime })

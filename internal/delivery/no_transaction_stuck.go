@@ -90,7 +90,9 @@ func (m *memory) endRun(d *Delivery, err error) (setAside bool) {
 		if r.firstNack.IsZero() {
 			r.firstNack = time.Now()
 		}
-		if r.lastError = ""; !errors.Is(err, errRouterNacked) {
+		if errors.Is(err, errRouterNacked) {
+			r.lastError = ""
+		} else {
 			r.lastError = escape(Describe(err), maxStuckError)
 		}
 	}

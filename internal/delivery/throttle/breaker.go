@@ -128,7 +128,8 @@ func (b *Breaker) Failed(f Failure) {
 }
 
 func (t *tally) add(key string) {
-	if t.tries++; len(t.keys) < keysToOpen && !slices.Contains(t.keys, key) {
+	t.tries++
+	if len(t.keys) < keysToOpen && !slices.Contains(t.keys, key) {
 		t.keys = append(t.keys, key)
 	}
 }
