@@ -265,7 +265,8 @@ func (d *decision) fromSignature() {
 	if d.At > wanted {
 		d.Uncertain = Range{wanted - d.Uncertain.Len(), d.At}
 	}
-	if recovery.Uncertain = d.Uncertain; recovery.From != "" || d.Uncertain.Len() > 0 {
+	recovery.Uncertain = d.Uncertain
+	if recovery.From != "" || d.Uncertain.Len() > 0 {
 		d.Recovery = &recovery
 	}
 }
