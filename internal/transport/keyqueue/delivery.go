@@ -130,7 +130,8 @@ func (p *Partition) endAside(q *queue, r *pending, verdict outcome) {
 	for len(q.aside) > 0 && q.aside[0].handled() {
 		q.aside = q.aside[1:]
 	}
-	if q.unanswered--; q.resting {
+	q.unanswered--
+	if q.resting {
 		p.proceed(q)
 	}
 }

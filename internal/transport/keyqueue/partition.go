@@ -107,7 +107,8 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 		p.bytes += r.size
 		key := p.queueKey(record)
 		if q, busy := p.queues[key]; busy {
-			if q.records = append(q.records, r); q.resting {
+			q.records = append(q.records, r)
+			if q.resting {
 				p.proceed(q)
 			}
 			continue
@@ -150,7 +151,8 @@ func (p *Partition) Pause(pause, resume func()) {
 	if !p.full || p.dropped {
 		return
 	}
-	if p.stock.fit(p.open, p.workers.config.ResumeDelay); p.hasRoom() {
+	p.stock.fit(p.open, p.workers.config.ResumeDelay)
+	if p.hasRoom() {
 		p.resume()
 		return
 	}

@@ -53,7 +53,8 @@ func (p *Partition) makeReady(q *queue) {
 func (p *Partition) taken() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listed--; len(p.standby) > 0 {
+	p.listed--
+	if len(p.standby) > 0 {
 		next := p.standby[0]
 		p.standby = p.standby[1:]
 		p.makeReady(next)

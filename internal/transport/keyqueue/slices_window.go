@@ -78,7 +78,8 @@ func (p *Partition) moveWindow(acked int) {
 		}
 		return reached
 	})
-	if p.window.stall.Stop(); len(p.window.beyond) > 0 {
+	p.window.stall.Stop()
+	if len(p.window.beyond) > 0 {
 		p.window.stall.Reset(windowPatience)
 	}
 }
