@@ -38,7 +38,8 @@ func OfEvent(ctx context.Context, db postgres.Querier, schema, consumer, eventID
 		return nil, fmt.Errorf("list the event's calls: %w", err)
 	}
 	for n, c := range list {
-		if list[n].BegunAt = c.BegunAt.UTC(); c.DoneAt != nil {
+		list[n].BegunAt = c.BegunAt.UTC()
+		if c.DoneAt != nil {
 			list[n].DoneAt = new(c.DoneAt.UTC())
 		}
 	}

@@ -284,7 +284,8 @@ func (r *History) consumed(t inbox.Trace) {
 		step := Step{At: entry.At.UTC(), Source: "operator", What: entry.Action, Actor: entry.Actor, Reason: entry.Reason, Detail: entry.Detail}
 		var of struct{ Consumer, Step string }
 		if json.Unmarshal(entry.Detail, &of) == nil {
-			if step.Consumer = of.Consumer; of.Step != "" {
+			step.Consumer = of.Consumer
+			if of.Step != "" {
 				step.why = "step " + of.Step
 			}
 		}

@@ -75,7 +75,8 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 		return true
 	})
 	all, err := MissingGroups(ctx, client, uncommitted)
-	if errs = append(errs, err); len(known) == 0 {
+	errs = append(errs, err)
+	if len(known) == 0 {
 		return all, errors.Join(errs...)
 	}
 	groups, err := admin.DescribeGroups(ctx, distinct(known, func(c Consumer) string { return c.Name })...)

@@ -31,7 +31,9 @@ func Cursors(ctx context.Context, db *sql.DB, schema string) (all []Consumer, er
 		l := lags[n]
 		// Deleted events just after the cursor are no lag.
 		c.Partitions = []Partition{{Topic: l.Topic, Committed: l.End - l.Events, End: l.End}}
-		if c.Reader, c.Oldest = l.Reader, l.Age; l.Reader != "" {
+		c.Oldest = l.Age
+		c.Reader = l.Reader
+		if l.Reader != "" {
 			c.Members = 1
 		}
 		all = append(all, c)

@@ -27,11 +27,12 @@ func (o *Outflow) Stopped() (found []Concern) {
 	if o.kafkaDown() && f.Pending > unsent.events { // a topic may be unavailable because of Kafka
 		unsent = backlog{events: f.Pending, oldest: f.Oldest}
 	}
-	var lasting, safely string
+	var lasting string
 	if since := min(unsent.oldest, f.silence()); since >= time.Second {
 		lasting = " for " + prose.Span(since)
 	}
-	if safely = "; " + unsent.waiting(); unsent.events > 0 {
+	safely := "; " + unsent.waiting()
+	if unsent.events > 0 {
 		safely += " safely"
 	}
 	if o.kafkaDown() {
