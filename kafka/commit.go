@@ -88,7 +88,8 @@ func (s *groupSubscription) commitStarts(ctx context.Context, starts map[int32]k
 			if err == nil {
 				err = commitError(response)
 			}
-			if failed = err; err != nil {
+			if err != nil {
+				failed = err
 				return
 			}
 			for number, begun := range starts {

@@ -157,7 +157,8 @@ func decode(unmarshaler wkafka.Unmarshaler, record *kgo.Record, noTransaction bo
 	}
 	msg, err := unmarshal(unmarshaler, record)
 	if err == nil {
-		if err = identify(msg, d); noTransaction {
+		err = identify(msg, d)
+		if noTransaction { // the id need not fit into an inbox row
 			err = nil
 		}
 	}
