@@ -132,7 +132,8 @@ func (l labRun) measure(ctx context.Context, binary, dir string, seed uint64, ou
 		case err != nil:
 			return 0, false, err
 		}
-		if faults += max(line.Kills, 1); !line.Passed { // a process that was frozen is a fault, too
+		faults += max(line.Kills, 1) // a process that was frozen is a fault, too
+		if !line.Passed {
 			return faults, caught, nil
 		}
 	}
