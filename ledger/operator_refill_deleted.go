@@ -42,7 +42,8 @@ func (p *refillPlan) countLog(ctx context.Context) (logged, kept int64, err erro
 		if err := p.fromPrimary(ctx, &page, refillLogSQL, p.request.Topic, from, p.config.PageSize); err != nil {
 			return 0, 0, err
 		}
-		if kept += page.Kept; page.Next == nil || *page.Next >= page.End {
+		kept += page.Kept
+		if page.Next == nil || *page.Next >= page.End {
 			return page.End, kept, nil
 		}
 		from = *page.Next

@@ -229,7 +229,10 @@ func (p *refillPlan) list(byKey map[string]*lostKey, e refill.Event) {
 			byKey[*e.Key] = k
 		}
 	}
-	if e.Key, e.Type = k.key, ""; !e.Scheduled { // all three save memory: shard and position identify the event
+	// Save memory: the events of a key share one string, and shard and position identify an event.
+	e.Key = k.key
+	e.Type = ""
+	if !e.Scheduled {
 		e.ID = ""
 	}
 	k.events = append(k.events, e)
@@ -247,11 +250,13 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 	before := p.report.Found
 	err = archive.Survey(ctx, func(events []refill.Event, read, total int64) error {
 		for _, e := range events {
-			if p.left.Sent++; e.Partition == nil || e.Offset == nil {
+			p.left.Sent++
+			if e.Partition == nil || e.Offset == nil {
 				p.archivedUnplaced++
 				continue
 			}
-			if p.left.Placed++; *e.Offset < cleaned.Below[*e.Partition] {
+			p.left.Placed++
+			if *e.Offset < cleaned.Below[*e.Partition] {
 				p.left.Kept++
 			}
 		}
@@ -286,7 +291,8 @@ func (p *refillPlan) surveyTopic(ctx context.Context) error {
 		err = topic.Walk(ctx, func(events []refill.Event) error {
 			lacking, err := p.inbox.Lacking(ctx, events)
 			for _, e := range lacking {
-				if p.topic = topic; p.count(e) {
+				p.topic = topic
+				if p.count(e) {
 					p.report.FromTopic++
 				}
 			}

@@ -204,7 +204,8 @@ func (r *refillRun) fill(ctx context.Context, keys []*lostKey) error {
 		if err := r.extend(ctx, &c, k.events); err != nil {
 			return err
 		}
-		if r.room -= len(k.events); k.key != nil {
+		r.room -= len(k.events)
+		if k.key != nil {
 			r.room-- // the first one
 			c.complete = append(c.complete, []byte(cmp.Or(r.binaryKeys[*k.key], *k.key)))
 		}
@@ -266,7 +267,8 @@ func (r *refillRun) put(ctx context.Context, c chunk) error {
 		}
 	}
 	added, err := r.add(ctx, events, places, c.complete)
-	if r.report.Refilled += int64(added); err != nil {
+	r.report.Refilled += int64(added)
+	if err != nil {
 		return err
 	}
 	r.report.Present += int64(max(lacked-added, 0))

@@ -310,7 +310,9 @@ func (r *run) queryWitnesses(ctx context.Context, read reader, page string, args
 	}
 	for i, t := range readers {
 		for j, e := range byTopic[t.Topic] {
-			if e.States[t.Consumer] = asked[i][j].Unheard(); answers[i] != nil {
+			if answers[i] == nil {
+				e.States[t.Consumer] = asked[i][j].Unheard()
+			} else {
 				e.States[t.Consumer] = answers[i][j]
 			}
 		}

@@ -104,7 +104,8 @@ func (r *run) walkSource(ctx context.Context, source Source) error {
 			found, err = r.sourceNew(ctx, source, at, taken)
 		}
 		if slices.ContainsFunc(found.findings, func(f Finding) bool { return f.Kind == KindDuplicateOperation }) {
-			if at.Duplicates = true; !at.Whole {
+			at.Duplicates = true
+			if !at.Whole {
 				err = doubt("it has duplicates")
 			}
 		}
@@ -261,7 +262,9 @@ func (r *run) judge(ctx context.Context, source string, operations []Operation, 
 		}
 		key := operationTally{Block: o.CommittedAt.Unix() / 60, State: state}
 		t := tallies[key]
-		if t.Block, t.State, t.N = key.Block, state, t.N+1; o.CommittedAt.After(t.Newest) {
+		t.Block, t.State = key.Block, state
+		t.N++
+		if o.CommittedAt.After(t.Newest) {
 			t.Newest = o.CommittedAt
 		}
 		tallies[key] = t

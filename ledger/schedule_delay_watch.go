@@ -131,7 +131,8 @@ func (w *Watch) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if failing.Note(w.logger, searchFails, err); err != nil {
+		failing.Note(w.logger, searchFails, err)
+		if err != nil {
 			continue
 		}
 		oldest := totals.OldestPending

@@ -124,7 +124,8 @@ func (i Inbox) lacking(ctx context.Context, events []Event) (lacking []Event, er
 			return err
 		}
 		e := events[n-1]
-		if e.Waiting = waiting; e.Erased && !waiting || !e.Erased && !withheld {
+		e.Waiting = waiting
+		if (e.Erased && !waiting) || (!e.Erased && !withheld) {
 			lacking = append(lacking, e)
 		}
 		return nil

@@ -95,7 +95,8 @@ func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (A
 	}
 	account := Account{Format: p.Format, Mark: Mark{Identity: p.Identity}, Changed: then.Identity != "" && (then.Identity != p.Identity || !found.Sealed)}
 	for _, r := range found.Readers {
-		if r.Name = p.Name + "/" + r.Name; r.Retired {
+		r.Name = p.Name + "/" + r.Name
+		if r.Retired {
 			account.Retired = append(account.Retired, r.Reader)
 			continue
 		}
