@@ -25,7 +25,8 @@ func forEvents(h message.HandlerFunc, consumer, schema string, step delivery.Ste
 			return h(msg)
 		}
 		d := delivery.New(msg)
-		if d.Identify(consumer); d.IsForwarded() {
+		d.Identify(consumer)
+		if d.IsForwarded() {
 			return h(msg)
 		}
 		err := d.RunInChain(consumer, schema, step)
