@@ -110,7 +110,8 @@ func (b *Broker) join(s *logSubscription) {
 func (b *Broker) leave(s *logSubscription) {
 	var unused *wakeup.Listener
 	b.mu.Lock()
-	if delete(b.subscriptions, s); len(b.subscriptions) == 0 {
+	delete(b.subscriptions, s)
+	if len(b.subscriptions) == 0 {
 		unused, b.listener = b.listener, nil
 	}
 	b.mu.Unlock()

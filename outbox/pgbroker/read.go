@@ -102,7 +102,8 @@ func (e *entry) message() *message.Message {
 func (*reader) Decode(ctx context.Context, content any) (*message.Message, event.Delivery) {
 	e := content.(*entry)
 	msg := e.first
-	if e.first = nil; msg == nil {
+	e.first = nil
+	if msg == nil {
 		msg = e.message()
 	}
 	msg.SetContext(transport.WithDelivery(ctx, e.delivery))

@@ -68,7 +68,8 @@ func (s *logSubscription) serve(ctx context.Context, start place) {
 	to, _ := errors.AsType[*offer](cause)
 	r.release(ctx, to)
 	s.reader.Store(nil)
-	if <-handlers; early && to == nil {
+	<-handlers
+	if early && to == nil {
 		r.release(ctx, nil) // stores the last handlers' progress, unless another process has continued
 	}
 }
@@ -158,7 +159,8 @@ func (r *reader) keep(ctx context.Context) error {
 	for ctx.Err() == nil {
 		at := r.current()
 		end, err := r.sub.cursor.save(statements, at)
-		if r.sub.note(ctx, &r.sub.saves, err); endsReader(err) {
+		r.sub.note(ctx, &r.sub.saves, err)
+		if endsReader(err) {
 			return err
 		}
 		if err == nil {

@@ -141,7 +141,8 @@ func (s *share) remember(rows []declared) {
 		if r.offered != d.pair || now.Before(r.notBefore) {
 			continue
 		}
-		if r.offered = (pair{}); d.reads {
+		r.offered = pair{}
+		if d.reads {
 			r.refusing = time.Time{}
 			continue
 		}

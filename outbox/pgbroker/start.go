@@ -24,7 +24,8 @@ func (s *logSubscription) start(ctx context.Context) bool {
 	}
 	for {
 		err := s.makeCursor(ctx)
-		if s.note(ctx, &s.saves, err); err == nil {
+		s.note(ctx, &s.saves, err)
+		if err == nil {
 			return true
 		}
 		if backoff.Sleep(ctx, s.config.SaveInterval) != nil {

@@ -86,7 +86,8 @@ func (s *logSubscription) run(ctx context.Context) {
 	defer cancel()
 	for {
 		start, err := s.cursor.take(taking)
-		if s.note(ctx, &s.saves, err); err == nil {
+		s.note(ctx, &s.saves, err)
+		if err == nil {
 			s.serve(ctx, start)
 		}
 		if backoff.Sleep(ctx, s.config.SaveInterval) != nil {
