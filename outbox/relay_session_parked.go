@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -96,9 +97,7 @@ func (s *session) discard(plan []*engine.Discard) {
 func (s *session) count(r engine.ParkedAs, first string) {
 	fields := r.LogFields()
 	fields["stage"], fields["error_class"], fields["attempts"] = r.Failure.Stage, r.Failure.Class, r.Attempts
-	if fields["first_error"] = first; first == "" {
-		fields["first_error"] = r.Failure.Text
-	}
+	fields["first_error"] = cmp.Or(first, r.Failure.Text)
 	switch r.State {
 	case engine.StateQuarantined:
 		s.sub.stats.quarantined.Add(1)

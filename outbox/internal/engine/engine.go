@@ -271,9 +271,10 @@ func (e *Engine) NextBatch(now time.Time) *Batch {
 	size := e.config.BatchSize
 	guarded := e.guarded(now)
 	if guarded {
-		if size = 1; e.inFlight > 0 {
+		if e.inFlight > 0 {
 			return nil
 		}
+		size = 1
 	}
 	for n, q := range e.order {
 		if len(q.ready) == 0 || q.inFlight >= e.config.MaxInFlight {

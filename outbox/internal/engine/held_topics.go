@@ -116,7 +116,8 @@ func (e *Engine) addLane(s *Shard, q *topicQueue, from Frontier, resumeTo int64)
 	l := s.newLane(q.topic, from, resumeTo)
 	s.lanes[q.topic] = l
 	q.lanes = append(slices.DeleteFunc(q.lanes, func(old *lane) bool { return old.Shard.gone }), l)
-	if e.exclude(l); len(s.lanes) > e.few {
+	e.exclude(l)
+	if len(s.lanes) > e.few {
 		s.busiest = nil // an exclusion slows every read, and most of so many topics get few events
 	}
 	return l
@@ -142,7 +143,12 @@ func (e *Engine) holdTopic(q *topicQueue, reason string, err error, now time.Tim
 		q.hold = h
 	}
 	before := *h
-	if h.probing, h.over, h.reason = false, h.over && reason == holdPaused, reason; err != nil {
+	h.reason = reason
+	h.probing = false
+	if reason != holdPaused {
+		h.over = false
+	}
+	if err != nil {
 		h.err = shorten(err.Error())
 	}
 	h.due = now.Add(backoff.Jittered(h.failures, e.config.MinBackoff, e.config.MaxBackoff))

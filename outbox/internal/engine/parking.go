@@ -266,7 +266,8 @@ func (e *Engine) ParkedRows(rows []ParkedAs, mine map[int16]bool, now time.Time)
 func (e *Engine) Unpark(rows []ParkedAs) {
 	var again []ParkedAs
 	for _, p := range rows {
-		if p.Shard.inFlight--; p.Shard.gone || p.Shard.leaving {
+		p.Shard.inFlight--
+		if p.Shard.gone || p.Shard.leaving {
 			e.uncount(p.Item)
 			continue
 		}

@@ -165,7 +165,8 @@ func (l *lane) advance(to Frontier) *mark {
 
 // moved records that a read has given the lane a mark.
 func (l *lane) moved() {
-	if l.tried = true; l.Topic != "" {
+	l.tried = true
+	if l.Topic != "" {
 		l.Shard.moving[l], l.Shard.changed[l] = true, true
 	}
 }
@@ -199,7 +200,8 @@ func (l *lane) done() bool { return l.merged && len(l.marks) == 0 }
 func (s *Shard) passMarks() {
 	s.Main.passMarks()
 	for l := range s.moving {
-		if l.passMarks(); len(l.marks) == 0 {
+		l.passMarks()
+		if len(l.marks) == 0 {
 			delete(s.moving, l)
 		}
 	}

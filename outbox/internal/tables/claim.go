@@ -214,7 +214,8 @@ func (r *Register) Inspect(ctx context.Context, got []engine.Claimed) error {
 			return err
 		}
 		c := index[shard]
-		if c.ResumeTo = away; c.Takeovers >= engine.GuardAfter {
+		c.ResumeTo = away
+		if c.Takeovers >= engine.GuardAfter {
 			c.ResumeTo = highest // the guard lasts until every event that an earlier owner could have had is read
 		}
 		return nil

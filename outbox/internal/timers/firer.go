@@ -122,7 +122,8 @@ func (f *Firer) look(ctx context.Context, state *firing) time.Duration {
 		if err.Error() != state.failure && ctx.Err() == nil && !outage(err) {
 			f.logger.Error("Timers cannot be fired; trying again until they can", explain(err), nil)
 		}
-		if state.failure = err.Error(); NotSetUp(err) {
+		state.failure = err.Error()
+		if NotSetUp(err) {
 			return f.poll
 		}
 		return failurePause

@@ -59,7 +59,8 @@ func (f *Firer) pass(ctx context.Context) (busy []int64, next time.Time, err err
 			return busy, next, nil
 		}
 		left, refused, err := f.fire(ctx, due, 0)
-		if busy = append(busy, left...); refused {
+		busy = append(busy, left...)
+		if refused {
 			next = time.Now() // the next pass learns when it is tried again
 		}
 		if err != nil || len(due) < pageSize {
