@@ -51,9 +51,10 @@ func Run(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.T
 			if err == nil {
 				return join(ctx, target, tx, fn)
 			}
-			if reason = err; !errors.Is(err, outbox.ErrCannotJoin) {
+			if !errors.Is(err, outbox.ErrCannotJoin) {
 				return fmt.Errorf("pgxtx: join: %w", err)
 			}
+			reason = err
 		}
 		nesting.Report(handler, "pgxtx.Run", reason)
 	}
