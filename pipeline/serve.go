@@ -45,7 +45,8 @@ func (p *Pipeline) Serve(ctx context.Context, serve func(context.Context) error)
 		}
 	}()
 	err = serve(ctx)
-	if returned = true; err == nil {
+	returned = true // serve has not panicked
+	if err == nil {
 		p.awaitStart(ctx)
 	}
 	return err
