@@ -64,7 +64,9 @@ func (p *pass) cleanOutbox(ctx context.Context) error {
 		going := 0
 		for _, j := range page {
 			last = j.place
-			if run++; !j.young {
+			if j.young {
+				run++
+			} else {
 				run = 0
 			}
 			if j.verdict != "" {

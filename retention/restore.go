@@ -271,7 +271,8 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 		if err != nil {
 			return 0, fmt.Errorf("%w: %w", ErrArchive, err)
 		}
-		if highestOfAll = max(highestOfAll, e.Position); e.CreatedAt.After(latest) {
+		highestOfAll = max(highestOfAll, e.Position)
+		if e.CreatedAt.After(latest) {
 			latest = e.CreatedAt
 		}
 	}
