@@ -14,7 +14,7 @@ import (
 // body. First handle each status that is an answer for your business, such as 402 for a declined card, and return that as a result.
 // If you send the request yourself, prefer [SendHTTP], which also classifies network errors.
 //
-// docs/guides/external-calls.md#when-a-call-fails says which statuses are tried again, and which are Refused. The header Retry-After sets
+// docs/reference/calls.md#http-statuses says which statuses are tried again, and which are Refused. The header Retry-After sets
 // the wait, in seconds or as a date. Wrong credentials are tried again because they fail all events alike. A 409 often means that an
 // earlier try with the same key is still running.
 //

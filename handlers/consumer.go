@@ -73,7 +73,7 @@ type ConsumerConfig struct {
 	RateLimit RateLimit
 
 	// NoCircuitBreaker turns off the circuit breaker that each Call route has in each process: see
-	// docs/guides/external-calls.md#when-a-call-fails. Set it if the route calls many systems, such as the webhooks of your customers.
+	// docs/guides/external-calls.md#the-circuit-breaker. Set it if the route calls many systems, such as the webhooks of your customers.
 	// Default: false.
 	NoCircuitBreaker bool
 

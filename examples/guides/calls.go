@@ -27,7 +27,7 @@ func RegisterCharges(r handlers.Registrar, bank Bank) error {
 		_, err := tx.ExecContext(ctx, "insert into receipt values ($1, $2)", p.Order, receipt.ID)
 		return err
 	}
-	config := handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 5, Per: time.Second}}
+	config := handlers.ConsumerConfig{HandlerTimeout: 4 * time.Second, RateLimit: handlers.RateLimit{Events: 5, Per: time.Second}}
 	route := handlers.Call(invoiced, "charge", charge, then)
 	route.Type = "" // take every event of the topic, including plain messages
 	return r.Consume("bank", config, route)

@@ -10,9 +10,18 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// Open opens the pipeline of a service that comes from Watermill. config names the broker.
-func Open(ctx context.Context, databaseURL string, config pipeline.Config, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
+// OpenOnKafka opens the pipeline of a service that comes from watermill-kafka.
+func OpenOnKafka(ctx context.Context, databaseURL string, brokers []string, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
+	config := pipeline.Config{Brokers: brokers}
 	config.CloseTimeout = 5 * time.Second                  // a stop then fits into Kubernetes' 30 s
 	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
+	return pipeline.Open(ctx, databaseURL, config, logger)
+}
+
+// OpenOnPostgres opens the pipeline of a service that comes from watermill-sql.
+func OpenOnPostgres(ctx context.Context, databaseURL string, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
+	config := pipeline.Config{Broker: pipeline.Postgres}
+	config.HandlerTimeout = 30 * time.Second // replaces your subscriber's AckDeadline
+	config.CloseTimeout = 5 * time.Second    // a stop then fits into Kubernetes' 30 s
 	return pipeline.Open(ctx, databaseURL, config, logger)
 }

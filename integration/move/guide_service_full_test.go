@@ -96,7 +96,11 @@ func inSecondStage(r *shopReplica) {
 
 func (r *shopReplica) open() {
 	var err error
-	r.p, err = move.Open(r.site.t.Context(), r.site.dsn, r.site.config, watermill.NopLogger{})
+	if r.site.config.Broker == pipeline.Postgres {
+		r.p, err = move.OpenOnPostgres(r.site.t.Context(), r.site.dsn, watermill.NopLogger{})
+	} else {
+		r.p, err = move.OpenOnKafka(r.site.t.Context(), r.site.dsn, r.site.config.Brokers, watermill.NopLogger{})
+	}
 	require.NoError(r.site.t, err)
 	publisher := outbox.WithKeys(r.p.Publisher(), orderKey)
 	r.publisherIn = func(tx *sql.Tx) (message.Publisher, error) {

@@ -32,7 +32,7 @@ func TestTheFirstStageSendsWhatAHandlerReturnsDuringTheShutdown(t *testing.T) {
 	brokers, orders, invoices := testkit.Kafka(t), testkit.Topic(t, 1), testkit.Topic(t, 1)
 	publishPlain(t, orders, labelled("order"))
 	entered := make(chan struct{})
-	p, err := move.Open(t.Context(), dsn, pipeline.Config{Brokers: brokers}, watermill.NopLogger{})
+	p, err := move.OpenOnKafka(t.Context(), dsn, brokers, watermill.NopLogger{})
 	require.NoError(t, err)
 	publisher, subscriber, err := guides.FirstStage(p)
 	require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 const outcomesAreKept = 29 * day
 
 // provider is the part of the oracle that the consumer mail calls. No process crashes in a year, and no call fails. So of the cases in
-// docs/guides/external-calls.md#when-a-call-repeats, only a lost record may repeat a call.
+// docs/reference/calls.md#when-a-call-repeats, only a lost record may repeat a call.
 type provider struct {
 	mu       sync.Mutex
 	arrived  [][2]string              // event id and idempotency key, since the last check

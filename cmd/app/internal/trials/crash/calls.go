@@ -64,7 +64,7 @@ func (t *turn) crashCaller(ctx context.Context) error {
 	if events != operations || keys != operations || pairs != operations {
 		t.result.add(fmt.Sprintf("%d of %d events were called, with %d idempotency keys in %d combinations", events, operations, keys, pairs))
 	}
-	// Of the cases in docs/guides/external-calls.md#when-a-call-repeats, the lab causes only a crash and a lost lease. Either can
+	// Of the cases in docs/reference/calls.md#when-a-call-repeats, the lab causes only a crash and a lost lease. Either can
 	// repeat the one call that each key has running.
 	repeated, explained := calls-events, 0
 	if t.action == Kill || t.action == Stop {
