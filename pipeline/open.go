@@ -178,6 +178,7 @@ func checkMigrated(ctx context.Context, db *sql.DB, schema string) error {
 func (p *Pipeline) DB() *sql.DB { return p.db }
 
 // Pool returns the pgx pool behind DB, for pgxtx.Join and sqlc. It is nil unless the pipeline comes from Open.
+// Under load, use either Pool or DB: while DB is full, its callers get each freed connection, and callers of Pool can wait without end.
 func (p *Pipeline) Pool() *pgxpool.Pool { return p.pool }
 
 // JoinTx is outbox.JoinTx on DB. It runs fn in the transaction that ctx carries, or in one of its own, which commits if fn returns nil.

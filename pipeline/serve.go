@@ -13,7 +13,8 @@ import (
 //
 // serve runs your routers and servers. Its context ends when ctx ends, or when the pipeline fails or is closed. serve must then wait
 // for its running requests and handlers, and return. docs/production/service.md#stop shows that for a router and an HTTP server.
-// If you have neither, pass nil: Serve then runs the pipeline until ctx ends.
+// If you have neither, pass nil: Serve then runs the pipeline until ctx ends. Do not pass the Run of a router without handlers, because
+// that Run ignores its context, and Serve never returns.
 //
 // Serve calls serve at once, so your health checks can answer while the pipeline starts. Call Consume and Listen before Serve.
 // In a short job, end serve with [Pipeline.Flush], which waits until the events are sent. Give that call a deadline.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -51,4 +52,20 @@ func RunBoth(ctx context.Context, router *message.Router, server *http.Server) e
 	limited, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return errors.Join(server.Shutdown(limited), both.Wait()) // only Shutdown waits for running requests
+}
+
+// Start runs the pipeline in the background, and returns once it has started. ctx limits only this wait.
+// The result stop closes the pipeline. After an error, the pipeline is closed already.
+func Start(ctx context.Context, p *pipeline.Pipeline) (stop func() error, err error) {
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(context.WithoutCancel(ctx)) }()
+	stop = sync.OnceValue(func() error { return errors.Join(p.Close(), <-ended) })
+	select {
+	case <-p.Running():
+		return stop, nil
+	case err := <-ended:
+		return nil, errors.Join(errors.New("the pipeline has not started"), err, p.Close())
+	case <-ctx.Done():
+		return nil, errors.Join(ctx.Err(), stop())
+	}
 }
