@@ -14,6 +14,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/millracetest"
 )
 
@@ -68,7 +69,8 @@ func ExampleEvent_OnSlice() {
 		_, err := tx.ExecContext(ctx, "insert into visit select unnest($1::text[])", pages)
 		return err
 	}
-	if err := kit.Consume("statistics", handlers.ConsumerConfig{}, visited.OnSlice(store)); err != nil {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	if err := kit.Consume("statistics", settings, visited.OnSlice(store)); err != nil {
 		panic(err)
 	}
 
@@ -88,9 +90,10 @@ func ExampleEvent_Every() {
 		fmt.Println("closing the books at", d.End.Format("15:04 MST"))
 		return nil
 	}
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
 	err := errors.Join(
 		dayEnded.Every(kit, "books", "0 3 * * *", "UTC", func(at time.Time) Day { return Day{End: at} }),
-		kit.Consume("books", handlers.ConsumerConfig{}, dayEnded.On(closeBooks)),
+		kit.Consume("books", settings, dayEnded.On(closeBooks)),
 	)
 	if err != nil {
 		panic(err)

@@ -55,7 +55,8 @@ func Example() {
 	}
 	defer p.Close()
 
-	if err := p.Consume("example-bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)); err != nil {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	if err := p.Consume("example-bookkeeping", settings, deposited.On(book)); err != nil {
 		panic(err)
 	}
 	err = p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {

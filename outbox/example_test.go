@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -52,7 +53,8 @@ func Example() {
 	fmt.Println("4711:", pay("4711", errors.New("out of stock")))
 	fmt.Println("4712:", pay("4712", nil))
 
-	err = p.Consume("example-shipping", handlers.ConsumerConfig{}, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	err = p.Consume("example-shipping", settings, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
 		fmt.Println("shipping", payment.Order)
 		return nil
 	}))

@@ -6,7 +6,8 @@
 //		// ... your statements on tx ...
 //		return paid.Publish(ctx, p.Outbox(), payment)
 //	})
-//	err = p.Consume("billing", handlers.ConsumerConfig{}, paid.On(pgxtx.Handler(bill)))
+//	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+//	err = p.Consume("billing", settings, paid.On(pgxtx.Handler(bill)))
 //
 // Without a declaration, [InTx] attaches the transaction to a message, and [NewPublisher] returns a publisher for one transaction.
 //

@@ -10,6 +10,7 @@ import (
 	pgx "github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -35,7 +36,8 @@ func Example() {
 	}
 	defer p.Close()
 
-	if err := p.Consume("example-credits", handlers.ConsumerConfig{}, refunded.On(credit)); err != nil {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	if err := p.Consume("example-credits", settings, refunded.On(credit)); err != nil {
 		panic(err)
 	}
 	err = pgxtx.Join(ctx, p.Pool(), func(ctx context.Context, tx pgx.Tx) error {

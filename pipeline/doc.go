@@ -15,7 +15,8 @@
 // A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It gives Serve a function that runs
 // its servers, or nil:
 //
-//	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
+//	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+//	err = p.Consume("order-projection", settings, orderPaid.On(project))
 //
 // [Pipeline.Endpoints] serves metrics and probes.
 //

@@ -11,6 +11,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -35,7 +36,8 @@ func Example() {
 	}
 	defer p.Close()
 
-	err = p.Consume("example-billing", handlers.ConsumerConfig{}, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	err = p.Consume("example-billing", settings, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through tx
 		return nil
 	}))
@@ -85,7 +87,8 @@ func ExampleOpen_postgresAlone() {
 	check(err)
 	defer p.Close()
 
-	check(p.Consume("billing", handlers.ConsumerConfig{}, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	check(p.Consume("billing", settings, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through the transaction
 		return nil
 	})))

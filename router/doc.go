@@ -4,7 +4,8 @@
 // A service needs [New], [Router.Consume], [Router.Outbox] and [Router.Run].
 //
 //	r, err := router.New(db, router.Config{Publisher: publisher, SubscriberConstructor: subscribe}, logger)
-//	err = r.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
+//	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+//	err = r.Consume("order-projection", settings, orderPaid.On(project))
 //	err = r.Run(ctx)
 //
 // A [Router] puts the middleware in the right order and stops its parts in the right order. The package builds no broker's client.

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
 )
@@ -30,7 +31,8 @@ func Example() {
 	type Payment struct{ Order string }
 	orderPaid := handlers.Event[Payment]{Topic: "orders", Type: "order.paid"}
 	paid := make(chan string)
-	_ = r.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	_ = r.Consume("billing", settings, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
 		paid <- p.Order
 		return nil
 	}))

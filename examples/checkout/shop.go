@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -107,7 +108,8 @@ func (s shop) settle(ctx context.Context, o order) (bool, error) {
 }
 
 func (s shop) consume(r handlers.Registrar) error {
-	return r.Consume("checkout", handlers.ConsumerConfig{}, timedOut.On(s.release))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	return r.Consume("checkout", settings, timedOut.On(s.release))
 }
 
 // release compensates the reservation. It checks no state, because the timer of a paid order never fires.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -35,7 +36,8 @@ var deposited = handlers.Event[deposit]{Topic: "deposits", Type: "account.deposi
 	Aggregate: "account", AggregateID: func(d deposit) string { return d.Account }}
 
 func serve(ctx context.Context, p *pipeline.Pipeline) {
-	check(p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	check(p.Consume("bookkeeping", settings, deposited.On(book)))
 	check(p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error { // your rows and the event commit together
 		return deposited.Publish(ctx, p.Outbox(), deposit{Account: "ann", Cents: 500})
 	}))

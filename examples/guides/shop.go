@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
@@ -73,7 +74,8 @@ func Register(r handlers.Registrar) error {
 		}
 		return invoiced.Publish(ctx, r.Outbox(), p)
 	}
-	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	return r.Consume("billing", settings, paid.On(bill))
 }
 
 // RegisterRefunds adds a consumer that gets each refund in its current format.
@@ -82,7 +84,8 @@ func RegisterRefunds(r handlers.Registrar) error {
 		_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
 		return err
 	}
-	return r.Consume("refunds", handlers.ConsumerConfig{}, refunded.On(credit))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	return r.Consume("refunds", settings, refunded.On(credit))
 }
 
 // RegisterWithPgx adds a consumer whose handler takes a pgx transaction.
@@ -91,7 +94,8 @@ func RegisterWithPgx(r handlers.Registrar) error {
 		_, err := tx.Exec(ctx, "update revenue set cents = cents + $1", p.Cents)
 		return err
 	})
-	return r.Consume("revenue", handlers.ConsumerConfig{}, paid.On(count))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	return r.Consume("revenue", settings, paid.On(count))
 }
 
 // ProjectPayment updates a read model, unless the model has a newer version.

@@ -59,7 +59,7 @@ func RegisterFees(r handlers.Registrar, pageSize int) error {
 	return errors.Join(
 		pageDue.Every(r, "fees", "@daily", "UTC", func(at time.Time) page { return page{Day: at} }),
 		r.Consume("fee-pages", handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 20}}, pageDue.On(fanOut)),
-		r.Consume("fees", handlers.ConsumerConfig{Batch: 60}, feeDue.On(charge)),
+		r.Consume("fees", handlers.ConsumerConfig{Batch: 60, Park: &middleware.Park{MaxRounds: 20}}, feeDue.On(charge)),
 	)
 }
 

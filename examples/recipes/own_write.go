@@ -8,6 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -51,7 +52,8 @@ func RegisterProfileView(r handlers.Registrar) error {
 			p.ID, p.Name, e.AggregateVersion)
 		return err
 	}
-	return r.Consume("profile-view", handlers.ConsumerConfig{}, saved.On(project))
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	return r.Consume("profile-view", settings, saved.On(project))
 }
 
 // ErrBehind means that the read model does not have the write yet.

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -24,7 +25,8 @@ func runBilling(ctx context.Context, config pipeline.Config) error {
 	for _, shard := range shards {
 		routes = append(routes, placed(shard).On(bill))
 	}
-	if err := p.Consume("invoices", handlers.ConsumerConfig{}, routes...); err != nil {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	if err := p.Consume("invoices", settings, routes...); err != nil {
 		return errors.Join(err, p.Close())
 	}
 	return p.Serve(ctx, nil)

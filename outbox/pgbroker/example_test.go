@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 	"github.com/millrace-go/millrace/router"
@@ -39,7 +40,8 @@ func Example() {
 	defer mounted.Close()
 
 	joined := handlers.Event[string]{Topic: "members", Type: "member.joined"}
-	check(mounted.Consume("welcome", handlers.ConsumerConfig{}, joined.On(func(_ context.Context, _ *sql.Tx, name string) error {
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	check(mounted.Consume("welcome", settings, joined.On(func(_ context.Context, _ *sql.Tx, name string) error {
 		fmt.Println("Welcome,", name)
 		stop()
 		return nil
