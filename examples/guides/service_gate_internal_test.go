@@ -61,7 +61,10 @@ func TestStartEndsWithItsContextWhileTheDatabaseIsSilent(t *testing.T) {
 	back := proxy.Silence()
 	starting, endStart := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer endStart()
-	context.AfterFunc(starting, back) // Close would wait for the database too
+	context.AfterFunc(starting, func() { // Close would wait for the silent connections too
+		back()
+		proxy.Cut()
+	})
 	_, err = Start(starting, p)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorIs(t, p.Run(t.Context()), pipeline.ErrClosed)
