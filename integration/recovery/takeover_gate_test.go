@@ -9,8 +9,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// longTimeout outlasts the test's patience, so events continue only if the kill itself is noticed.
-const longTimeout = 10 * time.Minute
+// longTimeout outlasts the test's patience, so events continue only if the kill itself is noticed. The built-in broker allows no more.
+const longTimeout = 5 * time.Minute
 
 func TestEventsContinueAfterAKillWithoutWaitingForATimeout(t *testing.T) {
 	t.Parallel()
