@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/measure"
 )
 
@@ -97,6 +98,10 @@ func (e *endToEnd) measure(ctx context.Context) ([]namedFigure, error) {
 	e.mu.Lock()
 	median := measure.Median(e.took[max(len(e.took)-int(t.options.duration/t.options.flowInterval()), 0):])
 	e.mu.Unlock()
+	quiet, err := e.quietCosts(ctx)
+	if err != nil {
+		return nil, err
+	}
 	if _, err := e.highestRate(ctx, t.options.duration/2); err != nil { // lets the writers get ahead
 		return nil, err
 	}
@@ -107,11 +112,33 @@ func (e *endToEnd) measure(ctx context.Context) ([]namedFigure, error) {
 	if err := t.awaitHandled(ctx); err != nil {
 		return nil, err
 	}
-	return []namedFigure{
+	busy := []namedFigure{
 		{fmt.Sprintf("%d/s, p50 in ms", busyRate), median / float64(time.Millisecond)},
 		{fmt.Sprintf("%d/s, PostgreSQL's µs for each event", busyRate), cpu},
 		{"highest rate, events/s", highest},
-	}, t.awaitCommits(ctx)
+	}
+	return append(busy, quiet...), t.awaitCommits(ctx)
+}
+
+// quietCosts measures PostgreSQL's CPU under a light flow, and then without events.
+func (e *endToEnd) quietCosts(ctx context.Context) ([]namedFigure, error) {
+	t := e.turn
+	t.options.rate = quietRate
+	light, err := t.cost(ctx, t.options.duration)
+	if err != nil {
+		return nil, err
+	}
+	if err := backoff.Sleep(ctx, t.options.duration/2); err != nil { // lets the last receipts and commits pass
+		return nil, err
+	}
+	idle, err := t.postgresCPU(func() error { return backoff.Sleep(ctx, t.options.duration) })
+	if err != nil {
+		return nil, err
+	}
+	return []namedFigure{
+		{fmt.Sprintf("%d/s, PostgreSQL's µs for each event", quietRate), light},
+		{"idle, PostgreSQL's µs each second", float64(idle.Microseconds()) / t.options.duration.Seconds()},
+	}, nil
 }
 
 // highestRate returns the rate of the writers or of the handler, whichever is lower.

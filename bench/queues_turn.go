@@ -203,15 +203,21 @@ func (t *queueTurn) cost(ctx context.Context, duration time.Duration) (microseco
 	if err := t.flow(ctx, events/6); err != nil {
 		return 0, err
 	}
+	used, err := t.postgresCPU(func() error { return t.flow(ctx, events) })
+	return float64(used.Microseconds()) / float64(events), err
+}
+
+// postgresCPU returns PostgreSQL's processor time during work.
+func (t *queueTurn) postgresCPU(work func() error) (time.Duration, error) {
 	before := child.FamilyCPU(t.postmaster)
-	if err := t.flow(ctx, events); err != nil {
+	if err := work(); err != nil {
 		return 0, err
 	}
 	after := child.FamilyCPU(t.postmaster)
 	if before == nil || after == nil {
 		return 0, errors.New("the CPU time of PostgreSQL is known only on Linux")
 	}
-	return float64((*after - *before).Microseconds()) / float64(events), nil
+	return *after - *before, nil
 }
 
 // flow writes events at a fixed rate, and waits until they are handled.
