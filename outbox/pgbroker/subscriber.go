@@ -41,6 +41,9 @@ type SubscriberConfig struct {
 
 	// MaxInFlight and MaxInFlightBytes limit the unfinished events in memory. When one slow key fills them, the topic waits. The last
 	// read can exceed them. Defaults: 4 times Parallelism but at least 4,000, and 64 MiB.
+	//
+	// Unless you set MaxInFlightBytes, the subscriber reads that far ahead only while a worker lacks a key. Otherwise it stops at 4 MiB,
+	// or 16 MiB for slices, once it has two events for each worker.
 	MaxInFlight      int
 	MaxInFlightBytes int64
 
@@ -105,6 +108,8 @@ type Subscriber struct {
 	config SubscriberConfig
 	made   time.Time
 
+	thriftyReads bool // the user has not set MaxInFlightBytes
+
 	closed  context.Context //nolint:containedctx // ends with Close, not with a call
 	close   context.CancelFunc
 	running sync.WaitGroup
@@ -118,8 +123,9 @@ func (b *Broker) NewSubscriber(config SubscriberConfig) (*Subscriber, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("pgbroker: invalid SubscriberConfig: %w", err)
 	}
+	thriftyReads := config.MaxInFlightBytes == 0
 	config.setDefaults()
-	s := &Subscriber{broker: b, config: config, made: time.Now()}
+	s := &Subscriber{broker: b, config: config, made: time.Now(), thriftyReads: thriftyReads}
 	s.hasKeyQueues = transport.KeyQueuesIn(s)
 	s.closed, s.close = context.WithCancel(context.Background())
 	return s, nil

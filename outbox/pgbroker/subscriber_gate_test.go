@@ -83,3 +83,29 @@ func TestASlowKeyFillsMaxInFlightAndNoMore(t *testing.T) {
 	slow.Ack()
 	r.gets("a2", "b1", "b2")
 }
+
+// The backlog has 40 events of 512 KiB, and a read takes about four of them.
+func TestASubscriberReadsFarAheadOnlyForIdleWorkersOrIfToldTo(t *testing.T) {
+	s := newSystem(t)
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
+		select 'a' || n, 'orders', 'a', repeat('x', 512 << 10)::bytea from generate_series(1, 40) n`)
+	s.send()
+	holds := func(r reader, least int) func() bool {
+		return func() bool { return r.Stats()[0].InFlight >= least }
+	}
+	for _, config := range []pgbroker.SubscriberConfig{
+		{Consumer: "idle", Parallelism: 2},
+		{Consumer: "told", Parallelism: 1, MaxInFlightBytes: 64 << 20},
+	} {
+		r := s.read(config)
+		r.hold("a1")
+		require.Eventually(t, holds(r, 40), time.Minute, often, config.Consumer)
+	}
+
+	busy := s.read(pgbroker.SubscriberConfig{Consumer: "busy", Parallelism: 1})
+	first := busy.hold("a1")
+	require.Eventually(t, holds(busy, 8), time.Minute, often)
+	testkit.Never(t, holds(busy, 16), 10*often, often)
+	first.Ack()
+	busy.gets(numbered("a", 40)[1:]...)
+}

@@ -94,6 +94,8 @@ func (p *Partition) stepAside(q *queue, aside transport.Aside, msg *message.Mess
 	r := q.records[0]
 	q.records, q.aside = q.records[1:], append(q.aside, r)
 	q.unanswered++
+	p.asideBytes += r.size
+	p.checkSupply()
 	q.last, p.lastAside = aside, aside
 	p.hurry()
 	p.workers.aside.Go(func() {
@@ -121,6 +123,7 @@ func (p *Partition) endAside(q *queue, r *pending, verdict outcome) {
 	if p.dropped {
 		return
 	}
+	p.asideBytes -= r.size
 	if verdict == handled {
 		p.finish(r)
 		p.progress(1)

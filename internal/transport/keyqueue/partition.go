@@ -45,6 +45,10 @@ type Partition struct {
 	listed  int        // how many of the queues are in Workers.ready
 	standby []*queue   // queues that wait for a place in Workers.ready: see makeReady
 
+	supplied    bool  // the workers have enough records, so reading pauses (read_ahead.go)
+	unavailable int   // how many of the queues are unavailable
+	asideBytes  int64 // size of the records that have stepped aside and have no answer yet; they are no work for the workers
+
 	// lastAside is the latest message that has stepped aside. Such messages wait for more records to share their statement. When no more
 	// records can come, the method hurry tells the consumer through lastAside to stop waiting, and sets lastAside to nil.
 	lastAside transport.Aside
@@ -120,6 +124,7 @@ func (p *Partition) Add(records iter.Seq[Record]) {
 	p.advance()
 	p.stock.added, p.stock.open = now, p.open
 	p.full = p.full || p.lacksRoom()
+	p.supplied = p.hasSupply()
 	p.watchCrowding()
 	p.hurry()
 }
@@ -137,10 +142,11 @@ func (p *Partition) queueKey(record Record) queueKey {
 }
 
 // IsFull reports whether the partition has reached its memory limit and still needs a Pause. It returns false while fetching is paused.
+// With ThriftyReads, it also returns true while the workers have enough records. That needs no Pause: wait for Workers.Drained.
 func (p *Partition) IsFull() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.full && p.unpause == nil
+	return p.supplied || p.full && p.unpause == nil
 }
 
 // Pause stops the fetching for a full partition by calling pause. It calls resume later, when the partition has room again or is
@@ -236,6 +242,7 @@ func (p *Partition) proceed(q *queue) {
 		q.rejoin()
 	}
 	q.resting = q.unanswered > 0 && (q.refused || len(q.records) == 0)
+	p.setUnavailable(q, q.resting || q.refused)
 	switch {
 	case q.resting:
 	case q.refused:
@@ -244,10 +251,12 @@ func (p *Partition) proceed(q *queue) {
 		time.AfterFunc(delay, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
+			p.setUnavailable(q, false)
 			p.makeReady(q)
 		})
 	case len(q.records) == 0:
 		delete(p.queues, q.key)
+		p.checkSupply()
 	default:
 		p.workers.schedule(q)
 	}
@@ -261,6 +270,7 @@ func (p *Partition) progress(acked int) {
 	if p.full && p.hasRoom() {
 		p.resume()
 	}
+	p.checkSupply()
 	p.moveWindow(acked)
 }
 

@@ -24,6 +24,8 @@ type queue struct {
 	refused   bool          // a message was nacked, and its redelivery is not scheduled yet
 	wait      time.Duration // how long the Unmarshaler wants the redelivery to wait, or 0
 
+	unavailable bool // see Partition.setUnavailable
+
 	// A message can "step aside": the consumer asks for the key's next message before it acks this one, to store both with one
 	// statement. These fields track such messages. delivery.go has the details.
 	aside      []*pending      // their records in order, from the first unhandled one on

@@ -83,6 +83,9 @@ func (p *Partition) gather(first *queue, limit int) (queues []*queue, parts []pa
 	}
 	add(first)
 	p.workers.sliceable.remove(add)
+	for _, q := range queues {
+		p.setUnavailable(q, true)
+	}
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.pending.Offset, b.pending.Offset) })
 	return queues, parts
 }

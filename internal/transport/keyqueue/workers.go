@@ -72,6 +72,9 @@ type Config struct {
 	// ResumeDelay is how long records may take to arrive after fetching resumes. A fast partition keeps enough extra records in memory
 	// to stay busy for this time. With 0, it keeps no extra records.
 	ResumeDelay time.Duration
+	// ThriftyReads uses the whole of MaxInFlightBytes only while a worker lacks a key (read_ahead.go). It needs a subscription with one
+	// partition, and a broker that answers a read at once.
+	ThriftyReads bool
 }
 
 // Workers deliver the records of all partitions of one subscription.

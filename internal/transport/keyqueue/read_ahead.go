@@ -1,0 +1,66 @@
+package keyqueue
+
+// This file lets reading pause long before a partition is full (room.go), if Config.ThriftyReads is set. Reading far ahead only serves to
+// find keys for idle workers. So reading pauses while each worker has a key, and the partition holds the workers' next records.
+//
+// This pause is separate from being full. A full partition must get down to half of each limit, which one slow key can prevent. This
+// pause ends as soon as a worker lacks a key, so a slow key stops the others only at the limits.
+
+import "github.com/millrace-go/millrace/internal/transport"
+
+const (
+	// suppliedBytes keeps the workers busy during the next read.
+	suppliedBytes = 4 << 20
+	// suppliedSliceBytes is enough for the open slices and for the next ones.
+	suppliedSliceBytes = 2 * transport.SlicesAtOnce * transport.MaxSliceBytes
+)
+
+// hasSupply says whether further records would only wait in memory. The caller holds the mutex.
+func (p *Partition) hasSupply() bool {
+	config := &p.workers.config
+	return config.ThriftyReads && p.hasKeyForEachWorker() && p.hasNextRecords()
+}
+
+func (p *Partition) hasKeyForEachWorker() bool {
+	workers := p.workers.config.Parallelism
+	if workers == 1 { // all keys share one queue, so reading finds no other
+		return true
+	}
+	return len(p.queues)-p.unavailable >= workers
+}
+
+// hasNextRecords counts records too, because the workers of a batch finish together, and each then needs another.
+func (p *Partition) hasNextRecords() bool {
+	config := &p.workers.config
+	if p.open < 2*config.Parallelism {
+		return false
+	}
+	bytes := p.bytes - p.asideBytes
+	if config.Taker != nil {
+		return bytes >= suppliedSliceBytes
+	}
+	return bytes >= suppliedBytes
+}
+
+// checkSupply lets reading continue if the supply has run low. The caller holds the mutex.
+func (p *Partition) checkSupply() {
+	if p.supplied && !p.hasSupply() {
+		p.supplied = false
+		p.workers.Wake()
+	}
+}
+
+// setUnavailable notes whether a queue has no work for an idle worker: it rests, waits after a nack, or is in a slice. The caller holds
+// the mutex.
+func (p *Partition) setUnavailable(q *queue, unavailable bool) {
+	if q.unavailable == unavailable {
+		return
+	}
+	q.unavailable = unavailable
+	if unavailable {
+		p.unavailable++
+		p.checkSupply()
+	} else {
+		p.unavailable--
+	}
+}

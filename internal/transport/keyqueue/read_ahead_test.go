@@ -1,0 +1,207 @@
+package keyqueue_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/keyqueue"
+)
+
+const (
+	mebibyte = 1 << 20
+	readSize = 2 * mebibyte
+	readTime = 5 * time.Millisecond
+)
+
+// keyedMessages gives each message its record's key as the UUID.
+type keyedMessages struct{ emptyMessages }
+
+func (keyedMessages) Decode(ctx context.Context, key any) (*message.Message, event.Delivery) {
+	return message.NewMessageWithContext(ctx, key.(string), nil), event.Delivery{}
+}
+
+// backlog is an endless topic that is read as pgbroker reads it, on the clock of synctest.
+type backlog struct {
+	parallelism int
+	size        int64
+	key         func(offset int) string
+	handle      func(*message.Message)   // nil if slices are taken
+	take        func([]transport.Record) // nil if messages are handled
+}
+
+// played says what has happened to a backlog.
+type played struct {
+	handled   int
+	peakBytes int64
+}
+
+func (backlog) Limit(int32) int { return transport.MaxSliceEvents }
+
+func (b backlog) Take(_ context.Context, records []transport.Record) { b.take(records) }
+
+// compare plays the backlog for four seconds with ThriftyReads, and for four seconds without.
+func (b backlog) compare(t *testing.T) (thrifty, plain played) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { thrifty = b.play(t, true) })
+	synctest.Test(t, func(t *testing.T) { plain = b.play(t, false) })
+	t.Logf("thrifty %+v, plain %+v", thrifty, plain)
+	require.Positive(t, plain.handled)
+	return thrifty, plain
+}
+
+func (b backlog) play(t *testing.T, thrifty bool) played {
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	defer cancel()
+	output := make(chan *message.Message)
+	defer close(output)
+	go func() {
+		for msg := range output {
+			go b.handle(msg)
+		}
+	}()
+	config := keyqueue.Config{
+		Output: output, Logger: watermill.NopLogger{}, Parallelism: b.parallelism, ThriftyReads: thrifty,
+		MaxInFlight: keyqueue.SlicedInFlight, MaxInFlightBytes: 64 * mebibyte, NackResendDelay: time.Minute,
+	}
+	if b.take != nil {
+		config.Taker = b
+	}
+	workers := keyqueue.NewWorkers(config)
+	defer workers.Start()()
+	p := workers.NewPartition(ctx, 0, keyedMessages{})
+	defer workers.Release(time.Second, p)
+
+	next, peak := 0, int64(0)
+	for ctx.Err() == nil {
+		if p.IsFull() {
+			select {
+			case <-workers.Drained():
+			case <-ctx.Done():
+			}
+			continue
+		}
+		records := b.read(next)
+		p.Add(slices.Values(records))
+		next += len(records)
+		peak = max(peak, p.Backlog().Bytes)
+	}
+	return played{handled: next - p.Backlog().Records, peakBytes: peak}
+}
+
+func (b backlog) read(from int) (records []keyqueue.Record) {
+	<-time.After(readTime)
+	for n := from; n < from+int(readSize/b.size); n++ {
+		key := b.key(n)
+		records = append(records, keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: key, Key: []byte(key), Size: b.size})
+	}
+	return records
+}
+
+func inTurn(keys int) func(int) string {
+	return func(offset int) string { return fmt.Sprint(offset % keys) }
+}
+
+func ackAfter(d time.Duration) func(*message.Message) {
+	return func(msg *message.Message) {
+		<-time.After(d)
+		msg.Ack()
+	}
+}
+
+func takeSlice(records []transport.Record) {
+	<-time.After(100 * time.Millisecond)
+	for i := range records {
+		records[i].Outcome = transport.Handled
+	}
+}
+
+type unhurried struct{ transport.Aside }
+
+func (unhurried) Hurry() {}
+
+// stepAside handles a message in 5 ms, and acks it half a second later.
+func stepAside(msg *message.Message) {
+	<-time.After(5 * time.Millisecond)
+	msg.Context().(*transport.KeyPosition).StepAside <- unhurried{}
+	ackAfter(500 * time.Millisecond)(msg)
+}
+
+func TestBusyWorkersKeepTheirRateWithFewRecordsInMemory(t *testing.T) {
+	for name, c := range map[string]struct {
+		backlog
+		mebibytes int64
+	}{
+		"one worker":     {backlog{parallelism: 1, size: 20_000, key: inTurn(500), handle: ackAfter(20 * time.Millisecond)}, 6},
+		"many keys":      {backlog{parallelism: 16, size: 20_000, key: inTurn(500), handle: ackAfter(20 * time.Millisecond)}, 6},
+		"a key for each": {backlog{parallelism: 16, size: 20_000, key: inTurn(16), handle: ackAfter(20 * time.Millisecond)}, 6},
+		"large records":  {backlog{parallelism: 16, size: 500_000, key: inTurn(500), handle: ackAfter(100 * time.Millisecond)}, 18},
+		"wide batches":   {backlog{parallelism: 480, size: 20_000, key: inTurn(5000), handle: ackAfter(200 * time.Millisecond)}, 21},
+		"slices":         {backlog{parallelism: 16, size: 20_000, key: inTurn(500), take: takeSlice}, 18},
+		"one slice":      {backlog{parallelism: 1, size: 20_000, key: inTurn(500), take: takeSlice}, 18},
+		"stepping aside": {backlog{parallelism: 1, size: 100_000, key: inTurn(500), handle: stepAside}, 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			thrifty, plain := c.compare(t)
+			require.LessOrEqual(t, thrifty.peakBytes, c.mebibytes*mebibyte)
+			require.Greater(t, plain.peakBytes, int64(60*mebibyte))
+			require.GreaterOrEqual(t, thrifty.handled, plain.handled*98/100)
+		})
+	}
+}
+
+func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
+	const stuck = "stuck"
+	// Every so many records, one belongs to one of the stuck keys.
+	mixed := func(every, keys int) func(int) string {
+		return func(offset int) string {
+			if offset%every == 0 {
+				return fmt.Sprint(stuck, offset/every%keys)
+			}
+			return fmt.Sprint(offset % 500)
+		}
+	}
+	isStuck := func(msg *message.Message) bool { return strings.HasPrefix(msg.UUID, stuck) }
+	hang := func(msg *message.Message) {
+		if !isStuck(msg) {
+			ackAfter(5 * time.Millisecond)(msg)
+		}
+	}
+	nack := func(msg *message.Message) {
+		if isStuck(msg) {
+			msg.Nack()
+			return
+		}
+		ackAfter(5 * time.Millisecond)(msg)
+	}
+	hangInSlice := func(records []transport.Record) {
+		if records[0].Message.UUID == stuck+"0" {
+			<-records[0].Message.Context().Done()
+			return
+		}
+		takeSlice(records)
+	}
+	for name, b := range map[string]backlog{
+		"one slow record":               {key: mixed(100_000, 1), handle: hang},
+		"a slow key with many records":  {key: mixed(2, 1), handle: hang},
+		"more nacked keys than workers": {key: mixed(2, 40), handle: nack},
+		"a slow slice":                  {key: mixed(100_000, 1), take: hangInSlice},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b.parallelism, b.size = 16, 20_000
+			thrifty, plain := b.compare(t)
+			require.GreaterOrEqual(t, thrifty.handled, plain.handled)
+			require.LessOrEqual(t, thrifty.peakBytes, int64(64*mebibyte+readSize))
+		})
+	}
+}
