@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -101,6 +102,29 @@ func TestSelectorsAndAutoscalersFindTheirPods(t *testing.T) {
 			require.Nil(t, objects[target].at("spec.replicas").value, "each apply would undo the scaling of %s", target)
 		}
 	}
+}
+
+// Go does not know a container's limit, and lets its heap grow to twice the memory in use.
+func TestGoCollectsGarbageBeforeAContainerReachesItsLimit(t *testing.T) {
+	mebibytes := func(size node, unit string) int {
+		n, err := strconv.Atoi(strings.TrimSuffix(size.String(), unit))
+		require.NoError(t, err)
+		return n
+	}
+	containers := 0
+	for name, object := range manifests(t) {
+		for _, container := range object.at("spec.template.spec.containers").items() {
+			containers++
+			environment := map[string]node{}
+			for _, variable := range container.at("env").items() {
+				environment[variable.at("name").String()] = variable.at("value")
+			}
+			require.Contains(t, environment, "GOMEMLIMIT", name)
+			limit := mebibytes(container.at("resources.limits.memory"), "Mi")
+			require.LessOrEqual(t, mebibytes(environment["GOMEMLIMIT"], "MiB"), limit*8/10, name)
+		}
+	}
+	require.Positive(t, containers)
 }
 
 // Grafana generates the types of its SDK from the schema of dashboards.

@@ -26,6 +26,7 @@ spec:
           envFrom:
             - configMapRef: {name: millrace}
           env:
+            - {name: GOMEMLIMIT, value: 400MiB} # about 80 % of the memory limit
             - {name: MILLRACE_CONSOLE_LISTEN, value: ":8480"}
             - {name: MILLRACE_CONSOLE_PASSWORD_FILE, value: /secrets/console-password}
           ports:

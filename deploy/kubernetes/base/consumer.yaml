@@ -32,6 +32,7 @@ spec:
         - name: consumer
           image: millrace-example:local
           env:
+            - {name: GOMEMLIMIT, value: 400MiB} # about 80 % of the memory limit
             - {name: DATABASE_URL_FILE, value: /secrets/database-url}
             - {name: LISTEN, value: ":8481"}
             - name: KAFKA_BROKERS

@@ -23,6 +23,8 @@ spec:
         - name: reconcile
           image: millrace:local
           args: [run, --roles, reconcile]
+          env:
+            - {name: GOMEMLIMIT, value: 400MiB} # about 80 % of the memory limit
           envFrom:
             - configMapRef: {name: millrace}
           ports:

@@ -31,6 +31,9 @@ spec:
         - name: relay
           image: millrace:local
           args: [run, --roles, carrier]
+          env:
+            - {name: GOMEMLIMIT, value: 200MiB} # raise it with relay.max_unsettled_bytes
+            - {name: GOGC, value: "400"} # saves processor time; the relay sets it itself only without GOMEMLIMIT
           envFrom:
             - configMapRef: {name: millrace}
           ports:
