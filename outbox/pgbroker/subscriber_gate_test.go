@@ -93,6 +93,10 @@ func TestASubscriberReadsFarAheadOnlyForIdleWorkersOrIfToldTo(t *testing.T) {
 	holds := func(r reader, least int) func() bool {
 		return func() bool { return r.Stats()[0].InFlight >= least }
 	}
+	busy := s.read(pgbroker.SubscriberConfig{Consumer: "busy", Parallelism: 1})
+	first := busy.hold("a1")
+	require.Eventually(t, holds(busy, 8), time.Minute, often)
+
 	for _, config := range []pgbroker.SubscriberConfig{
 		{Consumer: "idle", Parallelism: 2},
 		{Consumer: "told", Parallelism: 1, MaxInFlightBytes: 64 << 20},
@@ -102,10 +106,7 @@ func TestASubscriberReadsFarAheadOnlyForIdleWorkersOrIfToldTo(t *testing.T) {
 		require.Eventually(t, holds(r, 40), time.Minute, often, config.Consumer)
 	}
 
-	busy := s.read(pgbroker.SubscriberConfig{Consumer: "busy", Parallelism: 1})
-	first := busy.hold("a1")
-	require.Eventually(t, holds(busy, 8), time.Minute, often)
-	testkit.Never(t, holds(busy, 16), 10*often, often)
+	require.Less(t, busy.Stats()[0].InFlight, 16, "in the time in which two others have read all events")
 	first.Ack()
 	busy.gets(numbered("a", 40)[1:]...)
 }
