@@ -111,7 +111,8 @@ func (s *parkedSubscription) claim(handling context.Context, n int) (claims, err
 	var rows []claimedRow
 	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, now time.Time) (err error) {
 		due.at = now
-		rows, err = postgres.Collect(ctx, tx, func(r *claimedRow) []any { return append(r.columns(), &due.floor, &due.more) }, statement, arguments...)
+		columns := func(r *claimedRow) []any { return append(r.columns(), &due.floor, &due.more, &r.fingerprint) }
+		rows, err = postgres.Collect(ctx, tx, columns, statement, arguments...)
 		return err
 	})
 	if err != nil {
@@ -165,6 +166,8 @@ type claimedRow struct {
 	key, payload, headers []byte
 
 	keyless, tombstone, undecodable, attempted bool
+
+	fingerprint string // of its last error; only claim.sql returns it
 }
 
 func (r *claimedRow) columns() []any {
@@ -185,6 +188,7 @@ func (s *parkedSubscription) messageOf(ctx context.Context, r *claimedRow) (clai
 	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
 		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, 0)
 	})
+	ctx = claim.WithWaker(ctx, s.waker(r.fingerprint))
 	if r.attempted || again { // an event that has taken effect never becomes a skip
 		ctx = roster.WithAttempted(ctx)
 	}

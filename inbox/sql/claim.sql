@@ -3,7 +3,8 @@
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
 -- $6 whether to leave to slice_claim.sql the events that it takes, $7 the earliest due_at, 'epoch' = any.
 -- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
--- Rows: the event, its due_at before the claim, and whether the statement has reached one of its limits.
+-- Rows: the event, its due_at before the claim, whether the statement has reached one of its limits, and the fingerprint of its last
+-- error. That is empty if the event has asked to wait.
 -- Indexes: inbox_due_idx, inbox_pause_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with due as materialized (
   select consumer, event_id, due_at, coalesce(octet_length(payload), 0) as bytes
@@ -28,9 +29,10 @@ with due as materialized (
    where i.consumer = counted.consumer and i.event_id = counted.event_id and (counted.bytes <= $4::bigint or counted.n = 1)
   returning counted.n, counted.due_at, i.event_id, i.claim, i.rounds, i.deaths, i.attempts, i.kafka_partition, i.kafka_offset, i.record_time,
             i.record_key, i.record_key is null as keyless, i.payload, i.payload is null as tombstone, i.headers,
-            i.error_class is not distinct from 'undecodable' as undecodable, {{attempted}} as attempted
+            i.error_class is not distinct from 'undecodable' as undecodable, {{attempted}} as attempted,
+            case when i.error_class <> 'retry_after' then i.fingerprint end as fingerprint
 )
 select event_id, claim, rounds, deaths, attempts, kafka_partition, kafka_offset, record_time, record_key, keyless, payload, tombstone, headers, undecodable,
-       attempted, greatest(due_at, 'epoch'), exists (select from counted where n = $3::integer or bytes > $4::bigint)
+       attempted, greatest(due_at, 'epoch'), exists (select from counted where n = $3::integer or bytes > $4::bigint), coalesce(fingerprint, '')
   from claimed
  order by n

@@ -76,6 +76,27 @@ func TestAClaimReadsOnlyDueEvents(t *testing.T) {
 	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 10, 1000, 1000, false, 'epoch', null, '{}')", 20)
 }
 
+func TestAWakeReadsFewEventsOfALargeBacklog(t *testing.T) {
+	t.Parallel()
+	for name, analyse := range map[string]string{"old statistics": "", "new statistics": "analyze millrace.inbox"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			conn := outgrown(t)
+			testkit.Exec(t, conn, `
+				insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, key_hash, sequence, due_at, fingerprint)
+				select 'new', 'failed' || n, 'parked', 'new', '', '{}', n::text::bytea, n, now() + interval '1 hour' + n * interval '1 ms', 'down'
+				  from generate_series(1, 5000) n;`+analyse)
+			testkit.Exec(t, conn, "select "+strings.ReplaceAll(postgres.Tx{Planning: postgres.ByIndex}.Settings(), "true)", "false)"))
+			prepare(t, conn, source(t, "inbox/sql/wake.sql"))
+			for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
+				testkit.Exec(t, conn, "set plan_cache_mode = "+mode)
+				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'down', 1000, 7200000)", 10, mode)
+				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'another error', 1000, 7200000)", 1000, mode)
+			}
+		})
+	}
+}
+
 func TestTheSearchForStrandedKeysReadsEachRowOnce(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)

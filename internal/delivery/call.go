@@ -206,7 +206,7 @@ func (c *Consumer) record(ctx context.Context, d *Delivery, outcome []byte) ([]b
 
 // callTimes returns the times of a call whose round has failed. An ordinary first round needs no statement: its day has just begun, and
 // Take still refuses a try that comes too late.
-func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, error) {
+func (d *Delivery) callTimes(failed error) (external.Times, error) {
 	e := d.call
 	requested, _ := sentinel.WaitOf(failed)
 	if e == nil {
@@ -219,9 +219,12 @@ func (d *Delivery) callTimes(failed error, wait time.Duration) (external.Times, 
 	if e.request != nil {
 		step = e.request.Step
 	}
+	if requested < 0 || !isRefusal(failed) {
+		requested = 0
+	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	return e.lease.Times(ctx, step, wait, requested > 0 && isRefusal(failed))
+	return e.lease.Times(ctx, step, requested)
 }
 
 func isRefusal(err error) bool { return errors.As(err, new(*external.Refusal)) }

@@ -31,6 +31,12 @@ func (p Park) WithDefaults() Park {
 	return p
 }
 
+// hasDefaultDelays reports whether the delays are those of WithDefaults.
+func (p Park) hasDefaultDelays() bool {
+	defaults := Park{}.WithDefaults()
+	return p.MinDelay == defaults.MinDelay && p.MaxDelay == defaults.MaxDelay
+}
+
 // canPark reports whether the event would come back if it were parked. The row of a returned dead-letter record is still dead.
 func (s *Settler) canPark(d *Delivery) bool {
 	return s.store != nil && !s.neverParks && !d.event.Returned.Own

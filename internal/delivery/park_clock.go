@@ -12,6 +12,11 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
+// isLimitedByTime reports whether a time limits the event's rounds, and not their number.
+func (d *Delivery) isLimitedByTime() bool {
+	return d.call != nil && d.call.limitByTime || d.hasRetryClock()
+}
+
 // hasRetryClock reports whether a time limits the event's rounds, although it has no call.
 func (d *Delivery) hasRetryClock() bool {
 	return d.msgState.limitsByTime() || d.noTx != nil && d.noTx.of.config.Calls.LimitByTime
@@ -51,5 +56,5 @@ func (d *Delivery) tried() (external.Times, error) {
 	}
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	return retryClock.Times(ctx, "", 0, false)
+	return retryClock.Times(ctx, "", 0)
 }

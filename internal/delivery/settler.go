@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"database/sql"
 	"errors"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -11,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
+	"github.com/millrace-go/millrace/internal/delivery/scout"
 )
 
 // maxUnblocked limits the tries of a delivery whose key keeps changing between blocked and free.
@@ -36,6 +38,7 @@ type Settler struct {
 	pauses  *pause.Watch
 	crashes *crashGuard
 	waits   *activity.Consumer // nil in a user's chain
+	scouts  scout.Set
 
 	neverParks bool // no inbox.Subscriber would emit a parked event
 }
@@ -81,7 +84,11 @@ func (s *Settler) Deliver(d *Delivery, attempts Attempt) (err error) {
 	defer func() { d.pass.leave(err) }()
 	for tries := 1; ; tries++ {
 		d.Message.SetContext(d.ctx)
+		d.roundBegan = time.Now()
 		result, failed := s.round(d, attempts)
+		if result.Ending == Applied {
+			s.wakeAlike(d)
+		}
 		if result.Finished() {
 			return nil
 		}

@@ -39,25 +39,27 @@ func (l Lifetime) allows(unknown sql.NullInt64, wait time.Duration) bool {
 type Times struct {
 	Tried  time.Duration
 	Waited time.Duration // the waits that refusals have asked for
-	// Expires means that the next try could outlast the idempotency key of a try whose outcome is unknown.
-	Expires bool
+
+	lifetime Lifetime
+	unknown  sql.NullInt64 // milliseconds since the first try whose outcome is unknown
 }
 
-// Times returns the times of an event whose round has failed, and whose next round would begin after wait. If requested is true, a
-// refusal has asked for that wait, and Times adds it to Waited. step is empty if the round has not come as far as the call.
-func (l *Lease) Times(ctx context.Context, step string, wait time.Duration, requested bool) (Times, error) {
+// Expires reports whether a try that begins after wait could outlast the idempotency key of a try whose outcome is unknown.
+func (t Times) Expires(wait time.Duration) bool { return !t.lifetime.allows(t.unknown, wait) }
+
+// Times returns the times of an event whose round has failed. requested is the wait that a refusal has asked for, or 0, and Times adds
+// it to Waited. step is empty if the round has not come as far as the call.
+func (l *Lease) Times(ctx context.Context, step string, requested time.Duration) (Times, error) {
 	l.stored = true
-	var added, tried, waited int64
-	if requested {
-		added = wait.Milliseconds()
-	}
+	added := requested.Milliseconds()
+	var tried, waited int64
 	var unknown sql.NullInt64
 	e := l.event
 	err := postgres.QueryRow(ctx, l.db, l.query(triedSQL), e.Consumer, e.ID, e.Deaths, added, step, e.wasDead()).Scan(&tried, &waited, &unknown)
 	if err != nil {
 		return Times{}, failure.Infrastructure("read the age of a call", err)
 	}
-	return Times{Tried: milliseconds(tried), Waited: milliseconds(waited), Expires: !e.Lifetime.allows(unknown, wait)}, nil
+	return Times{Tried: milliseconds(tried), Waited: milliseconds(waited), lifetime: e.Lifetime, unknown: unknown}, nil
 }
 
 // wasDead reports whether an operator has replayed the event. Its lifetime then counts from the first try after that.

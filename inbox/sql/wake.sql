@@ -1,0 +1,28 @@
+-- Brings forward the next round of two parked events whose last error has a fingerprint. Of the consumer's events that would be due
+-- next, it looks at 1,000 at most. It leaves a locked row, and a claimed event, whose due_at is the end of its claim.
+-- $1 consumer, $2 topic, $3 fingerprint, $4 and $5 milliseconds of the shortest and the longest pause.
+-- Indexes: inbox_due_idx, inbox_pkey. The clock is volatile, so it limits an index scan only as a subquery.
+with alike as materialized ( -- it is read on demand
+  select consumer, event_id, due_at
+    from (select consumer, event_id, topic, fingerprint, due_at, claimed_until
+            from {{schema}}.inbox
+           where consumer = $1::text and state = 'parked'
+             and due_at > (select {{schema}}.clock() + $4::bigint * interval '1 millisecond')
+             and due_at <= (select {{schema}}.clock() + $5::bigint * interval '1 millisecond')
+           order by due_at
+           limit 1000) upcoming
+   where topic = $2::text and fingerprint = $3::text and due_at is distinct from claimed_until
+), unchanged as materialized (
+  select i.consumer, i.event_id
+    from alike a
+   cross join lateral (
+         select consumer, event_id from {{schema}}.inbox
+          where consumer = a.consumer and event_id = a.event_id and (state = 'parked' and due_at = a.due_at) is true
+         offset 0
+            for update skip locked) i
+   limit 2
+)
+update {{schema}}.inbox i
+   set due_at = least(i.due_at, greatest({{schema}}.clock(), i.updated_at + $4::bigint * interval '1 millisecond'))
+  from unchanged u
+ where i.consumer = u.consumer and i.event_id = u.event_id

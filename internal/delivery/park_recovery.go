@@ -1,0 +1,64 @@
+package delivery
+
+// The pauses of a parked event double, so its last pause can be as long as the fault was. Two rules end that wait sooner:
+//   - Of the events that fail with the same error, one is the scout. Its pauses stay short, so it soon finds that the fault has ended.
+//   - A parked event that takes effect wakes two that have failed with the same error. If fewer than half of the woken events
+//     succeed, that wave dies out.
+
+import (
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+// scoutShare is how many times longer than its pause a scout has been failing.
+const scoutShare = 16
+
+// allowsEarlyRounds reports whether the two rules apply. An early round would use up one of a counted number of rounds, and a team
+// that has chosen its own delays gets exactly those.
+func (s *Settler) allowsEarlyRounds(d *Delivery) bool {
+	return d.event.Replayed && d.isLimitedByTime() && s.Park.hasDefaultDelays()
+}
+
+// shorten returns the pause of an event that has been failing for the time tried. usual is the result of Park.wait.
+func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) time.Duration {
+	_, asked := sentinel.WaitOf(cause)
+	if asked || !s.allowsEarlyRounds(d) {
+		return usual
+	}
+	// Early rounds double the usual pause too. Without them, it would not have grown beyond this.
+	usual = min(usual, 2*tried+4*s.Park.MinDelay)
+	// A scout rests as long as its round took, because a handler that hangs may keep all other events waiting.
+	short := max(s.Park.MinDelay, tried/scoutShare, time.Since(d.roundBegan))
+	if short >= usual {
+		return usual
+	}
+	fingerprint := inbox.Fingerprint(classify(cause), Describe(cause))
+	isScout := s.scouts.Apply(fingerprint, d.event.ID, time.Now(), short)
+	if isScout {
+		return short
+	}
+	return usual
+}
+
+// wakeAlike follows a round in which the event has taken effect. If it fails, the other events only keep their pauses.
+func (s *Settler) wakeAlike(d *Delivery) {
+	if !s.allowsEarlyRounds(d) {
+		return
+	}
+	wake := claim.WakerOf(d.ctx)
+	if wake == nil {
+		return
+	}
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	err := wake(ctx, s.Park.MinDelay, s.Park.MaxDelay)
+	if err != nil {
+		s.Logger.Info("Cannot wake parked events; they keep their pauses", logFields(d.event, watermill.LogFields{"error": Describe(err)}))
+	}
+}

@@ -1,0 +1,43 @@
+package delivery_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/delivery/scout"
+)
+
+func TestEachErrorHasOneScoutAtATime(t *testing.T) {
+	var scouts scout.Set
+	now := time.Now()
+	require.True(t, scouts.Apply("down", "a", now, time.Second))
+	require.False(t, scouts.Apply("down", "b", now, time.Second))
+	require.True(t, scouts.Apply("unknown customer", "c", now, time.Second))
+	require.True(t, scouts.Apply("down", "a", now, time.Second), "the database's clock is ahead")
+	require.True(t, scouts.Apply("down", "b", now.Add(time.Second), time.Second), "another process has got the scout's round")
+	require.False(t, scouts.Apply("down", "a", now.Add(time.Second), time.Second))
+}
+
+func TestALaterFaultReplacesAScoutWithLongPauses(t *testing.T) {
+	var scouts scout.Set
+	now := time.Now()
+	require.True(t, scouts.Apply("down", "old", now, time.Minute))
+	require.False(t, scouts.Apply("down", "nearly as old", now, 40*time.Second))
+	require.True(t, scouts.Apply("down", "new", now, time.Second))
+	require.False(t, scouts.Apply("down", "as new", now, time.Second))
+}
+
+func TestErrorsThatAllDifferHaveFewScouts(t *testing.T) {
+	var scouts scout.Set
+	now, chosen := time.Now(), 0
+	for n := range 1000 {
+		if scouts.Apply(fmt.Sprint("error ", n), fmt.Sprint(n), now, time.Minute) {
+			chosen++
+		}
+	}
+	require.Equal(t, 8, chosen)
+	require.True(t, scouts.Apply("down", "new", now, time.Second), "a later fault still gets one")
+}
