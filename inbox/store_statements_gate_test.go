@@ -78,7 +78,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		{"park_again", limits + `'c1', 'e1', 1, ` + death + `0, 1000`, ""},
 		{"claim", `'c1', 'orders', 16, 1000000, 1000, true, 'epoch', gen_random_uuid(), '{e1}', '{a}', '{}'`, ""},
 		{"slice_claim", `'c1', 'orders', 16, 1000000, 1000, 15, 'epoch', gen_random_uuid(), '{e1}', '{a}', '{}'`, ""},
-		{"wake", `'c1', 'orders', 'f', 1000, 300000`, ""},
+		{"wake", `'c1', 'orders', 'f', 1000, 300000, 2`, ""},
 		{"leave", `'c1', 'e1', 'a'`, ""},
 		{"leave_again", limits + `'c1', 'e1', 1, 'a'`, ""},
 		{"slice_unclaim", `'c1', '{e1,e4}', '{1,1}', '{t,f}'`, ""},

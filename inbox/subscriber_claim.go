@@ -188,7 +188,7 @@ func (s *parkedSubscription) messageOf(ctx context.Context, r *claimedRow) (clai
 	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
 		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, 0)
 	})
-	ctx = claim.WithWaker(ctx, s.waker(r.fingerprint))
+	ctx = claim.WithFailure(ctx, s.failure(r.fingerprint))
 	if r.attempted || again { // an event that has taken effect never becomes a skip
 		ctx = roster.WithAttempted(ctx)
 	}

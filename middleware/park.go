@@ -14,6 +14,9 @@ import (
 // With the zero value, an event is parked only if its handler returns event.RetryAfter, or if it keeps causing an infrastructure error,
 // as [DeadLetter] describes.
 //
+// If events are retried for a day and both delays have their defaults, rounds can come early. One event for each error keeps short
+// delays, and each success ends the delay of up to two events with the same error. With MaxRounds or with other delays, no round is early.
+//
 // A permanent error makes a dead letter at once. A replayed dead letter gets only one round.
 type Park struct {
 	// MaxRounds is the number of rounds after an event was parked. Each round has all the attempts of Retry. With 0, the default, a

@@ -1,6 +1,6 @@
--- Brings forward the next round of two parked events whose last error has a fingerprint. Of the consumer's events that would be due
+-- Brings forward the next round of parked events whose last error has a fingerprint. Of the consumer's events that would be due
 -- next, it looks at 1,000 at most. It leaves a locked row, and a claimed event, whose due_at is the end of its claim.
--- $1 consumer, $2 topic, $3 fingerprint, $4 and $5 milliseconds of the shortest and the longest pause.
+-- $1 consumer, $2 topic, $3 fingerprint, $4 and $5 milliseconds of the shortest and the longest pause, $6 most events.
 -- Indexes: inbox_due_idx, inbox_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with alike as materialized ( -- it is read on demand
   select consumer, event_id, due_at
@@ -20,7 +20,7 @@ with alike as materialized ( -- it is read on demand
           where consumer = a.consumer and event_id = a.event_id and (state = 'parked' and due_at = a.due_at) is true
          offset 0
             for update skip locked) i
-   limit 2
+   limit $6::integer
 )
 update {{schema}}.inbox i
    set due_at = least(i.due_at, greatest({{schema}}.clock(), i.updated_at + $4::bigint * interval '1 millisecond'))

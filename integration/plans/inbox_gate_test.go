@@ -90,8 +90,8 @@ func TestAWakeReadsFewEventsOfALargeBacklog(t *testing.T) {
 			prepare(t, conn, source(t, "inbox/sql/wake.sql"))
 			for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 				testkit.Exec(t, conn, "set plan_cache_mode = "+mode)
-				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'down', 1000, 7200000)", 10, mode)
-				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'another error', 1000, 7200000)", 1000, mode)
+				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'down', 1000, 7200000, 2)", 10, mode)
+				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'another error', 1000, 7200000, 2)", 1000, mode)
 			}
 		})
 	}

@@ -179,6 +179,22 @@ func TestASuccessWakesTwoEventsAndLeavesThemTheShortestPause(t *testing.T) {
 	require.Equal(t, 7, s.count("millrace.inbox where due_at > updated_at + interval '30 seconds'"))
 }
 
+func TestAnEventThatKeepsFailingWithTheSameErrorDoesNotEndTheWave(t *testing.T) {
+	t.Parallel()
+	s := newConsumingService(t, pipeline.Postgres)
+	s.park("alike", 40)
+	s.change("alike1", "due_at = now()")
+	s.change("alike2", "due_at = due_at - interval '1 second'")
+	s.startOwnRouter(handlers.ConsumerConfig{Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}}, func(msg *message.Message) error {
+		if msg.UUID == "alike2" {
+			return errDown
+		}
+		return nil
+	})
+	s.awaitDone(39)
+	testkit.AwaitQuery(t, s.db, 1, patience, 20*time.Millisecond, "select count(*) from millrace.inbox where state = 'parked' and rounds > 9")
+}
+
 func TestAWakeDoesNotWaitForALockedEvent(t *testing.T) {
 	t.Parallel()
 	s := newConsumingService(t, pipeline.Postgres)

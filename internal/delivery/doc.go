@@ -9,6 +9,7 @@
 //	          call_state.go    A rate limit or a call puts a wait or the call between two transactions.
 //	          no_transaction.go    With NoTransaction, a user's router is the handler, and the row follows its ack.
 //	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
+//	          park_recovery.go    Parked events get early rounds, so that they continue soon after their fault.
 //
 // Begin with [Subscription.Emit], which sends a message to a user's router. There, the pipeline's Middleware calls [Subscription.Serve],
 // and a [Consumer] runs the steps in order. A [Delivery] carries the state from step to step.

@@ -2,8 +2,8 @@ package delivery
 
 // The pauses of a parked event double, so its last pause can be as long as the fault was. Two rules end that wait sooner:
 //   - Of the events that fail with the same error, one is the scout. Its pauses stay short, so it soon finds that the fault has ended.
-//   - A parked event that takes effect wakes two that have failed with the same error. If fewer than half of the woken events
-//     succeed, that wave dies out.
+//   - A parked event that takes effect wakes two that have failed with the same error. While many of them fail again, it
+//     wakes only one, so that a weak provider does not get more and more calls.
 
 import (
 	"time"
@@ -25,12 +25,15 @@ func (s *Settler) allowsEarlyRounds(d *Delivery) bool {
 	return d.event.Replayed && d.isLimitedByTime() && s.Park.hasDefaultDelays()
 }
 
-// shorten returns the pause of an event that has been failing for the time tried. usual is the result of Park.wait.
+// shorten notes a failed round, and returns the pause of an event that has been failing for the time tried.
+// usual is the result of Park.wait.
 func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) time.Duration {
 	_, asked := sentinel.WaitOf(cause)
 	if asked || !s.allowsEarlyRounds(d) {
 		return usual
 	}
+	fingerprint := inbox.Fingerprint(classify(cause), Describe(cause))
+	s.wave.Failed(fingerprint)
 	// Early rounds double the usual pause too. Without them, it would not have grown beyond this.
 	usual = min(usual, 2*tried+4*s.Park.MinDelay)
 	// A scout rests as long as its round took, because a handler that hangs may keep all other events waiting.
@@ -38,7 +41,6 @@ func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) 
 	if short >= usual {
 		return usual
 	}
-	fingerprint := inbox.Fingerprint(classify(cause), Describe(cause))
 	isScout := s.scouts.Apply(fingerprint, d.event.ID, time.Now(), short)
 	if isScout {
 		return short
@@ -51,13 +53,14 @@ func (s *Settler) wakeAlike(d *Delivery) {
 	if !s.allowsEarlyRounds(d) {
 		return
 	}
-	wake := claim.WakerOf(d.ctx)
-	if wake == nil {
+	last := claim.FailureOf(d.ctx)
+	if last.Fingerprint == "" {
 		return
 	}
+	n := s.wave.Succeeded(last.Fingerprint, time.Now())
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	err := wake(ctx, s.Park.MinDelay, s.Park.MaxDelay)
+	err := last.Wake(ctx, n, s.Park.MinDelay, s.Park.MaxDelay)
 	if err != nil {
 		s.Logger.Info("Cannot wake parked events; they keep their pauses", logFields(d.event, watermill.LogFields{"error": Describe(err)}))
 	}

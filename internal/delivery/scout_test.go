@@ -41,3 +41,24 @@ func TestErrorsThatAllDifferHaveFewScouts(t *testing.T) {
 	require.Equal(t, 8, chosen)
 	require.True(t, scouts.Apply("down", "new", now, time.Second), "a later fault still gets one")
 }
+
+func TestAWaveGrowsUnlessManyOfItsRoundsFail(t *testing.T) {
+	var wave scout.Wave
+	now := time.Now()
+	fail := func(fingerprint string, rounds int) {
+		for range rounds {
+			wave.Failed(fingerprint)
+		}
+	}
+	fail("down", 100)
+	require.Equal(t, 2, wave.Succeeded("down", now), "the fault has just ended")
+	fail("unknown customer", 100)
+	fail("down", 4)
+	require.Equal(t, 2, wave.Succeeded("down", now))
+	fail("down", 1)
+	require.Equal(t, 1, wave.Succeeded("down", now))
+	require.Equal(t, 2, wave.Succeeded("down", now), "four successes make up for a failure")
+	fail("down", 100)
+	require.Equal(t, 1, wave.Succeeded("down", now))
+	require.Equal(t, 2, wave.Succeeded("down", now.Add(time.Minute)), "a later fault has just ended")
+}

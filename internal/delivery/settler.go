@@ -39,6 +39,7 @@ type Settler struct {
 	crashes *crashGuard
 	waits   *activity.Consumer // nil in a user's chain
 	scouts  scout.Set
+	wave    scout.Wave
 
 	neverParks bool // no inbox.Subscriber would emit a parked event
 }

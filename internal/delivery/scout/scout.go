@@ -1,5 +1,5 @@
 // Package scout chooses the parked events whose pauses stay short. Such an event is a scout: it finds out for all events with the same
-// error whether their fault has ended. The package does no I/O.
+// error whether their fault has ended. Each success then wakes further events, which makes a wave. The package does no I/O.
 package scout
 
 import (
