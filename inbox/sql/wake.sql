@@ -1,5 +1,6 @@
--- Brings forward the next round of parked events whose last error has a fingerprint. Of the consumer's events that would be due
--- next, it looks at 1,000 at most. It leaves a locked row, and a claimed event, whose due_at is the end of its claim.
+-- Brings forward the next round of parked events whose last error has a fingerprint. It takes those that are due last, because
+-- a woken event that fails begins a whole new pause. It looks at 1,000 of the consumer's events at most.
+-- It leaves a locked row, and a claimed event, whose due_at is the end of its claim.
 -- $1 consumer, $2 topic, $3 fingerprint, $4 and $5 milliseconds of the shortest and the longest pause, $6 most events.
 -- Indexes: inbox_due_idx, inbox_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with alike as materialized ( -- it is read on demand
@@ -9,8 +10,8 @@ with alike as materialized ( -- it is read on demand
            where consumer = $1::text and state = 'parked'
              and due_at > (select {{schema}}.clock() + $4::bigint * interval '1 millisecond')
              and due_at <= (select {{schema}}.clock() + $5::bigint * interval '1 millisecond')
-           order by due_at
-           limit 1000) upcoming
+           order by due_at desc
+           limit 1000) latest
    where topic = $2::text and fingerprint = $3::text and due_at is distinct from claimed_until
 ), unchanged as materialized (
   select i.consumer, i.event_id

@@ -166,16 +166,19 @@ func TestCountedRoundsOwnDelaysAndRequestedWaitsAreNotCutShort(t *testing.T) {
 	}
 }
 
-func TestASuccessWakesTwoEventsAndLeavesThemTheShortestPause(t *testing.T) {
+func TestASuccessWakesTheTwoLastEventsAndLeavesThemTheShortestPause(t *testing.T) {
 	t.Parallel()
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", 10)
 	s.change("%", "updated_at = now() + interval '200 seconds'") // so that no woken event becomes due during the test
 	s.change("alike1", "due_at = now()")
+	s.change("alike4", "due_at = due_at + interval '1 second'")
+	s.change("alike7", "due_at = due_at + interval '2 seconds'")
 	stop := s.startOwnRouter(handlers.ConsumerConfig{}, succeed)
 	s.awaitDone(1)
 	stop()
-	require.Equal(t, 2, s.count("millrace.inbox where due_at = updated_at + interval '1 second'"))
+	woken := testkit.Column[string](t, s.db, "select event_id from millrace.inbox where due_at = updated_at + interval '1 second' order by 1")
+	require.Equal(t, []string{"alike4", "alike7"}, woken)
 	require.Equal(t, 7, s.count("millrace.inbox where due_at > updated_at + interval '30 seconds'"))
 }
 
@@ -184,7 +187,7 @@ func TestAnEventThatKeepsFailingWithTheSameErrorDoesNotEndTheWave(t *testing.T) 
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", 40)
 	s.change("alike1", "due_at = now()")
-	s.change("alike2", "due_at = due_at - interval '1 second'")
+	s.change("alike2", "due_at = due_at + interval '1 second'")
 	s.startOwnRouter(handlers.ConsumerConfig{Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}}, func(msg *message.Message) error {
 		if msg.UUID == "alike2" {
 			return errDown
@@ -200,7 +203,7 @@ func TestAWakeDoesNotWaitForALockedEvent(t *testing.T) {
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", 10)
 	s.change("alike1", "due_at = now()")
-	s.change("alike2", "due_at = due_at - interval '1 second'")
+	s.change("alike2", "due_at = due_at + interval '1 second'")
 	tx, err := s.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	testkit.Exec(t, tx, "select from millrace.inbox where event_id = 'alike2' for update")
