@@ -25,8 +25,8 @@ type fault struct {
 	*millracetest.Kit
 	t *testing.T
 
-	over            atomic.Bool
-	failed, handled atomic.Int64
+	over, refusesOnce atomic.Bool
+	failed, handled   atomic.Int64
 }
 
 func newFault(t *testing.T) *fault {
@@ -37,6 +37,8 @@ func (f *fault) work(hopeless bool) error {
 	switch {
 	case hopeless:
 		return errors.New("no such customer")
+	case f.refusesOnce.Swap(false):
+		return event.RetryAfter(errors.New("HTTP 429"), 0)
 	case f.over.Load():
 		f.handled.Add(1)
 		return nil
@@ -130,6 +132,21 @@ func TestAScoutIsRetriedForADay(t *testing.T) {
 	require.Less(t, f.failed.Load()-early, int64(20), "its pauses are the usual ones by now")
 	f.Advance(20 * time.Minute)
 	require.Len(t, f.DeadLetters(), 1)
+}
+
+// A provider that starts again may answer HTTP 429 without a time. The scout's many rounds must not make that pause five minutes.
+func TestEarlyRoundsDoNotLengthenARetryAfterWithoutATime(t *testing.T) {
+	t.Parallel()
+	f := newFault(t)
+	f.onOwnRouter(handlers.ConsumerConfig{})
+	began := f.Now()
+	f.send("a", 0)
+	f.Advance(12 * time.Second)
+	f.refusesOnce.Store(true)
+	f.over.Store(true)
+	lasted := f.Now().Sub(began)
+	f.Advance(3*lasted + 10*time.Second)
+	require.EqualValues(t, 1, f.handled.Load())
 }
 
 // After ten early rounds, the doubled pause alone would outlast the key.

@@ -28,14 +28,17 @@ func (s *Settler) allowsEarlyRounds(d *Delivery) bool {
 // shorten notes a failed round, and returns the pause of an event that has been failing for the time tried.
 // usual is the result of Park.wait.
 func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) time.Duration {
-	_, asked := sentinel.WaitOf(cause)
-	if asked || !s.allowsEarlyRounds(d) {
+	requested, asked := sentinel.WaitOf(cause)
+	if requested > 0 || !s.allowsEarlyRounds(d) {
+		return usual
+	}
+	// Each early round has doubled the usual pause too. Without early rounds, that pause could not have grown beyond this limit.
+	usual = min(usual, 2*tried+4*s.Park.MinDelay)
+	if asked { // an event that has asked to wait is no scout
 		return usual
 	}
 	fingerprint := inbox.Fingerprint(classify(cause), Describe(cause))
 	s.wave.Failed(fingerprint)
-	// Early rounds double the usual pause too. Without them, it would not have grown beyond this.
-	usual = min(usual, 2*tried+4*s.Park.MinDelay)
 	// A scout rests as long as its round took, because a handler that hangs may keep all other events waiting.
 	short := max(s.Park.MinDelay, tried/scoutShare, time.Since(d.roundBegan))
 	if short >= usual {
