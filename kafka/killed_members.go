@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/presence"
 )
 
-// watcher is the offsets' table of Millrace's own OffsetStore.
+// watcher is implemented only by the table of Millrace's own OffsetStore, because watching needs that database.
 type watcher interface {
 	Watch(member presence.Holder) (stop func())
 }

@@ -85,11 +85,12 @@ type SubscriberConfig struct {
 	HandOverTimeout time.Duration
 
 	// SessionTimeout is how long the group waits for a silent member before it reassigns the member's partitions. By default,
-	// brokers require at least 6 s. Default: 45 s. A pipeline's other members usually remove a killed member within seconds.
+	// brokers require at least 6 s. Default: 45 s. In a pipeline, other members usually remove a killed member within seconds.
 	SessionTimeout time.Duration
 
 	// InstanceID names this process in its group, which Kafka calls static membership. After a kill, a process with the same
-	// name continues at once, instead of waiting for SessionTimeout. Close still leaves the group. It needs a ConsumerGroup.
+	// name continues at once. Other members never remove such a member, so without that restart its partitions wait for
+	// SessionTimeout. Close still leaves the group. It needs a ConsumerGroup.
 	//
 	// Give each process its own name, such as its pod's. If two have the same, the older one stops reading and logs an error.
 	// Kafka's group.instance.id is this name, a dot and the topic. Default: "", each start joins as another member.

@@ -61,7 +61,7 @@ type pace struct {
 	behind    int           // events of the reads since the last one that reached the end
 	sparse    int           // gathered reads since a read last found two events or more
 	rate      float64       // events a second, as of the last read, with at most flowEvents from each read
-	fullRate  float64       // the same with all events
+	fullRate  float64       // like rate, but it counts all events of each read
 	last      time.Time
 	woken     time.Time // by the last wake-up
 	unread    bool      // no read has begun since then

@@ -27,8 +27,8 @@ type SubscriberConfig struct {
 	// Lease is how long a relay keeps its shards after it stops answering. The relay renews it three times in that period. The
 	// default is 10 s, the minimum is 500 ms, and the precision is one millisecond.
 	//
-	// With a shorter lease, a crashed relay is replaced sooner. But a short stall of the process or the database then costs the
-	// relay its shards, and events in flight are sent again.
+	// With a shorter lease, a frozen relay is replaced sooner, and so is a killed relay without DirectURL. But a short stall of the
+	// process or the database then costs the relay its shards, and events in flight are sent again.
 	Lease time.Duration
 
 	// PollInterval is the longest pause between two reads of an idle outbox. A backlog is read without pauses. A light flow of events

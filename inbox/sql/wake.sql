@@ -1,6 +1,6 @@
 -- Brings forward the next round of parked events whose last error has a fingerprint. It takes those that are due last, because
 -- a woken event that fails begins a whole new pause. It looks at 1,000 of the consumer's events at most.
--- It leaves a locked row, and a claimed event, whose due_at is the end of its claim.
+-- It skips locked rows. It also skips claimed events, whose due_at is the end of their claim.
 -- $1 consumer, $2 topic, $3 fingerprint, $4 and $5 milliseconds of the shortest and the longest pause, $6 most events.
 -- Indexes: inbox_due_idx, inbox_pkey. The clock is volatile, so it limits an index scan only as a subquery.
 with alike as materialized ( -- it is read on demand

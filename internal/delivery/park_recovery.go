@@ -16,8 +16,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// scoutShare is how many times longer than its pause a scout has been failing.
-const scoutShare = 16
+// scoutDivisor sets a scout's pause: the time for which the event has been failing, divided by this number.
+const scoutDivisor = 16
 
 // allowsEarlyRounds reports whether the two rules apply. An early round would use up one of a counted number of rounds, and a team
 // that has chosen its own delays gets exactly those.
@@ -25,8 +25,8 @@ func (s *Settler) allowsEarlyRounds(d *Delivery) bool {
 	return d.event.Replayed && d.isLimitedByTime() && s.Park.hasDefaultDelays()
 }
 
-// shorten notes a failed round, and returns the pause of an event that has been failing for the time tried.
-// usual is the result of Park.wait.
+// shorten notes a failed round, and returns the pause until the next one. usual is the result of Park.wait, and tried is how long
+// the event has been failing.
 func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) time.Duration {
 	requested, asked := sentinel.WaitOf(cause)
 	if requested > 0 || !s.allowsEarlyRounds(d) {
@@ -39,8 +39,8 @@ func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) 
 	}
 	fingerprint := inbox.Fingerprint(classify(cause), Describe(cause))
 	s.wave.Failed(fingerprint)
-	// A scout rests as long as its round took, because a handler that hangs may keep all other events waiting.
-	short := max(s.Park.MinDelay, tried/scoutShare, time.Since(d.roundBegan))
+	// A scout pauses at least as long as its round took, because a handler that hangs may keep all other events waiting.
+	short := max(s.Park.MinDelay, tried/scoutDivisor, time.Since(d.roundBegan))
 	if short >= usual {
 		return usual
 	}
@@ -51,7 +51,7 @@ func (s *Settler) shorten(d *Delivery, cause error, usual, tried time.Duration) 
 	return usual
 }
 
-// wakeAlike follows a round in which the event has taken effect. If it fails, the other events only keep their pauses.
+// wakeAlike wakes parked events with the last error of an event that has just taken effect. If the wake fails, they keep their pauses.
 func (s *Settler) wakeAlike(d *Delivery) {
 	if !s.allowsEarlyRounds(d) {
 		return

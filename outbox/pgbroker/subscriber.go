@@ -42,15 +42,16 @@ type SubscriberConfig struct {
 	// MaxInFlight and MaxInFlightBytes limit the unfinished events in memory. When one slow key fills them, the topic waits. The last
 	// read can exceed them. Defaults: 4 times Parallelism but at least 4,000, and 64 MiB.
 	//
-	// Unless you set MaxInFlightBytes, the subscriber reads that far ahead only while a worker lacks a key. Otherwise it stops at 4 MiB,
-	// or 16 MiB for slices, once it has two events for each worker.
+	// Unless you set MaxInFlightBytes, the subscriber reads that far ahead only while a worker lacks a key. While each worker has a
+	// key, reading pauses at 4 MiB, or at 16 MiB for slices, but not before there are two events for each worker.
 	MaxInFlight      int
 	MaxInFlightBytes int64
 
 	// NackResendDelay is the pause before a nacked event is delivered again. Default 100 ms.
 	NackResendDelay time.Duration
 
-	// Lease is how long a topic waits for a process that has died. Default 10 s.
+	// Lease is how long a topic waits for a process that has stopped answering. With Config.DirectURL, other processes usually notice
+	// a kill sooner. Default 10 s.
 	Lease time.Duration
 
 	// SaveInterval is how often the cursor is stored, and how often other processes ask for it. It is at most a third of Lease.

@@ -8,8 +8,8 @@ import (
 // Failure is the last error of a claimed event. It is the zero value if the event has not failed, or has asked to wait.
 type Failure struct {
 	Fingerprint string
-	// Wake brings forward the next round of n parked events with that fingerprint. Their pause stays at least shortest. It leaves
-	// events that are due in more than longest.
+	// Wake brings forward the next round of n parked events with that fingerprint. No pause becomes shorter than shortest.
+	// Wake skips events that are due in more than longest.
 	Wake func(ctx context.Context, n int, shortest, longest time.Duration) error
 }
 

@@ -39,7 +39,7 @@ const (
 // GroupScope returns the scope of a consumer group's members.
 func GroupScope(group string) string { return "group " + group }
 
-// Holder is a part of a process that owns work which other processes wait for. It can take over from killed holders of the same scope.
+// Holder is a relay, the owner of a cursor, or a member of a consumer group. It can take over from killed holders of the same scope.
 type Holder struct {
 	Scope string
 	// Name returns the holder's current name, or "" if other processes must not take over from it.
@@ -49,7 +49,7 @@ type Holder struct {
 	Logger  watermill.LoggerAdapter
 }
 
-// Login opens and closes a connection in the way of the connection for wake-ups.
+// Login tests whether the server accepts a further connection for wake-ups. It opens such a connection and closes it.
 type Login func(ctx context.Context) error
 
 // Process has the holders of one pool and schema. It is safe for concurrent use.
@@ -59,7 +59,7 @@ type Process struct {
 
 	login  atomic.Pointer[Login] // nil until a connection has held the lock
 	signed atomic.Bool           // the table may have this process's names
-	lost   chan struct{}         // a connection that held the lock has failed
+	lost   chan struct{}         // gets a signal when a connection for wake-ups has failed
 
 	mu        sync.Mutex
 	holders   []*Holder
@@ -75,8 +75,8 @@ func Of(db *sql.DB, schema string) *Process {
 	return p.(*Process)
 }
 
-// Watch signs the holder's name, and releases the work of killed holders in its scope, until stop is called. It does nothing while
-// no connection of the process has called Lock.
+// Watch signs the holder's name, and releases the work of killed holders in its scope, until stop is called. It does nothing until
+// Lock has taken the process's lock.
 func Watch(db *sql.DB, schema string, h Holder) (stop func()) {
 	p := Of(db, schema)
 	p.mu.Lock()
@@ -107,7 +107,7 @@ func (p *Process) currentHolders() []*Holder {
 }
 
 // Lock takes the process's lock on a connection that lasts as long as the process works. Several connections can hold it.
-// If that connection fails, call Lost. Before you close it, send Farewell.
+// If that connection fails, call Lost. Before you close it, send the result of WithdrawStatement.
 func (p *Process) Lock(ctx context.Context, conn *pgconn.PgConn, login Login) error {
 	results, err := conn.Exec(ctx, fmt.Sprintf(lockSQL, p.lock, conn.PID())).ReadAll()
 	if err != nil {
@@ -127,9 +127,9 @@ func (p *Process) Lost() {
 	}
 }
 
-// Farewell returns the statement that withdraws the process's names, or "" if it has none. Without that statement, an orderly stop
-// would look like a kill.
-func (p *Process) Farewell() string {
+// WithdrawStatement returns the statement that deletes the process's names, or "" if it has none. Without that statement, an orderly
+// stop would look like a kill.
+func (p *Process) WithdrawStatement() string {
 	if !p.signed.Load() {
 		return ""
 	}

@@ -16,7 +16,7 @@ import (
 const (
 	// interval is the pause between two looks.
 	interval = time.Second
-	// refusedInterval follows a look that the server has refused, as before "migrate up". The server logs each refusal.
+	// refusedInterval is the pause after a refused look, as before "migrate up". It is long, because the server logs each refusal.
 	refusedInterval = time.Minute
 
 	// killedAfter is how many looks in a row must find a name absent. Meanwhile, a living process locks again or withdraws its names.

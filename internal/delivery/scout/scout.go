@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// most limits the scouts of a Set, because each event may have an error text of its own.
-const most = 8
+// maxScouts limits the scouts of a Set, because each event may have an error text of its own.
+const maxScouts = 8
 
 // Set has the scouts of one handler in one process, one for each error. The zero value is ready, and safe for concurrent use.
 //
-// A scout keeps its place only for one pause, because any process may get its next round. So the processes need not agree: an event is
-// refused only while another one is about to be tried.
+// A scout keeps its place only for one pause, because any process may get its next round. So the processes need not agree:
+// Apply refuses an event only while another scout's round is still to come.
 type Set struct {
 	mu     sync.Mutex
 	scouts []scout
@@ -25,7 +25,7 @@ type scout struct {
 	due                  time.Time
 }
 
-// Apply reports whether an event that has just failed is a scout for its next pause.
+// Apply makes an event that has just failed a scout for its next pause, if it can get a place. It reports whether the event got one.
 func (s *Set) Apply(fingerprint, eventID string, now time.Time, pause time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +55,7 @@ func (s *Set) rival(fingerprint string) *scout {
 			last = other
 		}
 	}
-	if len(s.scouts) < most {
+	if len(s.scouts) < maxScouts {
 		return nil
 	}
 	return last

@@ -8,10 +8,10 @@ import (
 const (
 	// waveGap is the time without a success that ends a wave.
 	waveGap = 5 * time.Second
-	// A wave grows while it has at most one failed round for successesEach successes. It may have spareFailures more, because an event
-	// that can never succeed may have the same error.
-	successesEach = 4
-	spareFailures = 4
+	// A wave grows while it has at most one failed round for successesPerFailure successes. It may have spareFailures more, because an
+	// event that can never succeed may have the same error.
+	successesPerFailure = 4
+	spareFailures       = 4
 )
 
 // Wave decides how many events a success wakes. It follows only the error of the latest success. The zero value is ready, and safe for
@@ -23,8 +23,8 @@ type Wave struct {
 	succeeded, failed int
 }
 
-// Succeeded notes the success of an event that had failed with an error, and returns how many events with that error to wake. With
-// two, the wave grows. But many failures between the successes show a provider that is still weak.
+// Succeeded notes the success of an event that had failed with an error, and returns how many events with that error to wake. That is
+// two, so that the wave grows. It is one if many rounds fail between the successes, because the provider is then still weak.
 func (w *Wave) Succeeded(fingerprint string, now time.Time) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -33,7 +33,7 @@ func (w *Wave) Succeeded(fingerprint string, now time.Time) int {
 	}
 	w.last = now
 	w.succeeded++
-	if w.failed > spareFailures+w.succeeded/successesEach {
+	if w.failed > spareFailures+w.succeeded/successesPerFailure {
 		return 1
 	}
 	return 2

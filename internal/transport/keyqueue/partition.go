@@ -46,7 +46,7 @@ type Partition struct {
 	standby []*queue   // queues that wait for a place in Workers.ready: see makeReady
 
 	supplied    bool  // the workers have enough records, so reading pauses (read_ahead.go)
-	unavailable int   // how many of the queues are unavailable
+	unavailable int   // how many of the queues have no work for an idle worker: see setUnavailable
 	asideBytes  int64 // size of the records that have stepped aside and have no answer yet; they are no work for the workers
 
 	// lastAside is the latest message that has stepped aside. Such messages wait for more records to share their statement. When no more

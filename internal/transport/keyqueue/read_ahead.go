@@ -29,7 +29,8 @@ func (p *Partition) hasKeyForEachWorker() bool {
 	return len(p.queues)-p.unavailable >= workers
 }
 
-// hasNextRecords counts records too, because the workers of a batch finish together, and each then needs another.
+// hasNextRecords says whether the partition holds enough work for the time of a read. Bytes alone do not show that: the workers of a
+// batch finish together, and each then needs another record.
 func (p *Partition) hasNextRecords() bool {
 	config := &p.workers.config
 	if p.open < 2*config.Parallelism {

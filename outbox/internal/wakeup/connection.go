@@ -45,7 +45,7 @@ func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
 	return conn, nil
 }
 
-// lock returns an error only if the connection is lost. Wake-ups also work if the server refuses the lock.
+// lock takes the process's lock. It returns an error only if the connection is lost, because wake-ups work without the lock.
 func (l *Listener) lock(ctx context.Context, conn *pgconn.PgConn) error {
 	if l.config.Presence == nil {
 		return nil
@@ -69,12 +69,12 @@ func (l *Listener) tryLogin(ctx context.Context) error {
 	return conn.Close(ctx)
 }
 
-// sayFarewell sends the process's last statement. It does not wait for the answer, so a silent server cannot delay Close.
-func (l *Listener) sayFarewell(conn *pgconn.HijackedConn) {
+// withdrawNames keeps an orderly stop from looking like a kill. It does not wait for the answer, so a silent server cannot delay Close.
+func (l *Listener) withdrawNames(conn *pgconn.HijackedConn) {
 	if l.config.Presence == nil {
 		return
 	}
-	statement := l.config.Presence.Farewell()
+	statement := l.config.Presence.WithdrawStatement()
 	if statement == "" {
 		return
 	}

@@ -27,7 +27,7 @@ const (
 	// answerBound limits the wait for the server when connecting, and for LISTEN and probes.
 	answerBound = 10 * time.Second
 
-	// pingBound limits the question whether the pool fails too. The listener holds no lock meanwhile, so its process looks killed.
+	// pingBound limits the ping of databaseAway. It is short, because the process has no lock during that ping, and so looks killed.
 	pingBound = time.Second
 
 	// maxChannel is how long a channel's name may be, in bytes.
@@ -159,7 +159,7 @@ func (l *Listener) listen(ctx context.Context, connected func()) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	context.AfterFunc(ctx, func() {
 		if closing.Err() != nil {
-			l.sayFarewell(conn)
+			l.withdrawNames(conn)
 		}
 		conn.Conn.Close()
 	})

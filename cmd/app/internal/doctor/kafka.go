@@ -144,7 +144,7 @@ var consumer = subject{
 		return []Check{
 			ok("consumer.start", "oldest: a group without offsets skips nothing. "+whose, "Start"),
 			ok("consumer.isolation", "read_uncommitted: Millrace's publisher does not use Kafka's transactions. "+whose, "ReadCommitted"),
-			ok("consumer.session_timeout", "45s: a dead member keeps its partitions for this long. "+whose, "SessionTimeout"),
+			ok("consumer.session_timeout", "45s: a dead member keeps its partitions for up to this long. "+whose, "SessionTimeout"),
 		}, nil
 	},
 }

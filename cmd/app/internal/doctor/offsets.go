@@ -163,7 +163,7 @@ func judgeMembers(consumers []progress.Consumer, signs []progress.Signs, err err
 			"Check that they run. %s", len(missing), strings.Join(missing[:min(len(missing), maxHolders)], "; "), progress.MissingGroupAdvice))
 	}
 	if waiting = slices.Compact(waiting); len(waiting) > 0 {
-		problems = append(problems, fmt.Sprintf("groups that wait for a dead member, or a slow one: %d, such as %s. A killed process stays in its group "+
+		problems = append(problems, fmt.Sprintf("groups that wait for a dead member, or a slow one: %d, such as %s. A killed process can stay in its group "+
 			"for SessionTimeout, 45s by default. Set SubscriberConfig.InstanceID, so that a restarted process continues at once",
 			len(waiting), strings.Join(waiting[:min(len(waiting), maxHolders)], ", ")))
 	}
