@@ -88,6 +88,10 @@ const slowCommits = `
 	  perform pg_sleep(60);
 	  return null;
 	exception when query_canceled then
+	  begin -- PostgreSQL signals the process and then its group, so on a busy machine one request can cancel twice
+	    perform pg_sleep(0.3);
+	  exception when query_canceled then
+	  end;
 	  return null;
 	end $$;
 	create constraint trigger slow after insert on millrace.outbox initially deferred for each row execute function await_cancel()`
@@ -118,7 +122,7 @@ func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
 		cancel()
 		results[name] = testkit.Receive(t, result)
 	}
-	require.Equal(t, len(results), testkit.Scan[int](t, db, "select count(*) from millrace.outbox"))
+	require.Equal(t, len(results), testkit.Scan[int](t, db, "select count(*) from millrace.outbox"), "%v", results)
 	return results
 }
 
