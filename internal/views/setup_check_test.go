@@ -2,6 +2,7 @@ package views_test
 
 import (
 	"database/sql"
+	"slices"
 	"strings"
 	"testing"
 
@@ -99,11 +100,13 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	db := testkit.Migrated(t)
 	all, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
+	dispensable := []string{
+		"read_recent", "handled_again", "stuck_events", "relay_cluster", "quick_topic_check", "decoded_in_a_pause", "presence",
+	}
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
-		if name := all[pending].Name; !strings.HasSuffix(name, "_rights.sql") && !strings.HasSuffix(name, "_read_recent.sql") &&
-			!strings.HasSuffix(name, "_handled_again.sql") && !strings.HasSuffix(name, "_stuck_events.sql") && !strings.HasSuffix(name, "_relay_cluster.sql") &&
-			!strings.HasSuffix(name, "_quick_topic_check.sql") && !strings.HasSuffix(name, "_decoded_in_a_pause.sql") {
+		_, name, _ := strings.Cut(strings.TrimSuffix(all[pending].Name, ".sql"), "_")
+		if !slices.Contains(dispensable, name) && !strings.HasSuffix(name, "rights") {
 			break
 		}
 		require.NoError(t, fault(t, db, setup.Uses{Relay: true, Consumer: true}))
