@@ -30,6 +30,10 @@ const (
 	// pingBound limits the ping of databaseAway. It is short, because the process has no lock during that ping, and so looks killed.
 	pingBound = time.Second
 
+	// steadyTime is how long a connection must last, so that the next one follows after the shortest pause. Pauses that grew with each
+	// cut would leave the lock free for long enough to look like a kill.
+	steadyTime = time.Second
+
 	// maxChannel is how long a channel's name may be, in bytes.
 	maxChannel = 63
 )
@@ -108,6 +112,7 @@ func (l *Listener) run(ctx context.Context) {
 			connected = true
 			l.config.Connections.Add(1)
 		})
+		wasSteady := connected && time.Since(began) > steadyTime
 		if connected {
 			l.config.Connections.Add(-1)
 		}
@@ -120,7 +125,7 @@ func (l *Listener) run(ctx context.Context) {
 		if !l.databaseAway(ctx) {
 			lost.Failed(l.config.Logger, wakeUpsLost, err, nil)
 		}
-		if time.Since(began) > l.config.MaxBackoff {
+		if wasSteady || time.Since(began) > l.config.MaxBackoff {
 			failures = 0
 		}
 		if backoff.Sleep(ctx, backoff.Jittered(failures, l.config.MinBackoff, l.config.MaxBackoff)) != nil {

@@ -179,6 +179,23 @@ func TestALivingProcessIsNotTakenForDead(t *testing.T) {
 	}
 }
 
+// A proxy or a job can end idle connections again and again. While the pool is full, only the next connection protects the process.
+func TestRepeatedCutsDoNotDelayTheLock(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	living := start(t, "pgx", dsn, presence.RelayScope, "living")
+	other := start(t, "pgx", dsn, presence.RelayScope, "other")
+	awaitSigned(t, db, "living other")
+	living.fillPool()
+	for range 8 { // a pause that doubled each time would reach 5 s
+		testkit.EventuallyEqual(t, 1, living.connection.Load, patience, tick)
+		<-time.After(1200 * time.Millisecond)
+		living.wakeUps.Cut()
+		<-time.After(tick)
+	}
+	other.releasesNothing()
+}
+
 func TestTheRowsOfAnotherDatabaseOrAnEarlierServerProveNothing(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
