@@ -866,7 +866,7 @@ create unlogged table process_presence (
   database       text not null default current_database(), -- a copy of the database has none of the locks
   constraint process_presence_pkey primary key (scope, name)
 );
-create trigger guard_presence before insert on process_presence for each row execute function guard_presence();
+create trigger guard_presence before insert or update on process_presence for each row execute function guard_presence();
 
 -- The numbers that the lines of such a file got, by their hashes.
 create table publish_number (
@@ -1488,7 +1488,8 @@ begin
 end
 $$;
 
--- Other processes end the work that a row names. So only a role that can do that work may insert the row.
+-- Other processes end the work that a row names. So only a role that can do that work may write the row.
+-- No purpose may update the table, but the owner's default privileges can allow it.
 create function guard_presence()
  returns trigger
  language plpgsql

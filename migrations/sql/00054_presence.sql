@@ -10,7 +10,8 @@ create unlogged table {{schema}}.process_presence (
   primary key (scope, name)
 );
 
--- Other processes end the work that a row names. So only a role that can do that work may insert the row.
+-- Other processes end the work that a row names. So only a role that can do that work may write the row.
+-- No purpose may update the table, but the owner's default privileges can allow it.
 -- +goose StatementBegin
 create function {{schema}}.guard_presence() returns trigger language plpgsql set search_path = pg_catalog, pg_temp as $$
 declare
@@ -29,7 +30,7 @@ end
 $$;
 -- +goose StatementEnd
 revoke execute on function {{schema}}.guard_presence from public;
-create trigger guard_presence before insert on {{schema}}.process_presence for each row execute function {{schema}}.guard_presence();
+create trigger guard_presence before insert or update on {{schema}}.process_presence for each row execute function {{schema}}.guard_presence();
 
 -- Relays and consumers get the rights. PUBLIC gets nothing, and nobody may pass a right on.
 -- +goose StatementBegin

@@ -248,3 +248,16 @@ func TestARoleSignsOnlyTheWorkThatItCanDo(t *testing.T) {
 		require.ErrorContains(t, err, "permission denied")
 	}
 }
+
+// The owner's default privileges can give a role every right on a table that a migration adds.
+func TestAConsumerWithEveryRightOnTheTableCannotChangeARelaysRow(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	consumer := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Consumer))
+	testkit.Exec(t, db, "grant all on millrace.process_presence to "+testkit.Scan[string](t, consumer, "select current_user"))
+	testkit.Exec(t, db, "insert into millrace.process_presence (scope, name, lock) values ('relay', 'a', 1), ('cursor', 'b', 2)")
+	for _, change := range []string{"lock = 3 where name = 'a'", "scope = 'relay' where name = 'b'"} {
+		_, err := consumer.ExecContext(t.Context(), "update millrace.process_presence set "+change)
+		require.ErrorContains(t, err, "permission denied for the scope relay")
+	}
+}
