@@ -84,7 +84,7 @@ func TestAWeakProviderGetsNoStorm(t *testing.T) {
 			scoutRounds := int(time.Since(began) / time.Second)
 			require.LessOrEqual(t, early.calls, usual.calls+attempts*(2*early.accepted+scoutRounds), "a success allows two further rounds")
 			if c.events == 5000 {
-				require.Less(t, perEvent(early), 1.5*perEvent(usual), "calls for each handled event")
+				require.Less(t, perEvent(early)-perEvent(usual), 1.5*attempts, "while rounds fail, a success adds one round, not two")
 			}
 		})
 	}
