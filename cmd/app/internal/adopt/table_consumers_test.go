@@ -26,6 +26,23 @@ func TestARollbackWithoutKafkaStrandsNothingIfNoConsumerHasStarted(t *testing.T)
 	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
 }
 
+// The service is stopped during a rollback, so this query must not grow with the outbox.
+func TestARollbackReadsOnlyTheStatesOfUnreadEvents(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.consumeAlone(false, "true", nil)
+	problem := s.run(3, rollingBack()...).Problems[0]
+	_, query, found := strings.Cut(problem, "create table unfinished as ")
+	require.True(t, found, problem)
+	s.exec("insert into " + table + ` (uuid, payload, metadata, transaction_id)
+		select 'later' || n, '{}', '{}', pg_current_xact_id() from generate_series(1, 2000) n`)
+	s.exec("analyze millrace.outbox")
+	conn, err := s.db.Conn(t.Context())
+	require.NoError(t, err)
+	defer conn.Close()
+	testkit.NoNodeLooksAtMore(t, conn, query, 500)
+}
+
 // importedAlone returns a table of plain messages that two groups have read. The events a, b and c have followed its import.
 func importedAlone(t *testing.T) *shop {
 	t.Helper()
