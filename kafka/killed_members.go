@@ -13,6 +13,7 @@ import (
 // watcher is implemented only by the table of Millrace's own OffsetStore, because watching needs that database.
 type watcher interface {
 	Watch(member presence.Holder) (stop func())
+	Sign()
 }
 
 // watchMembers removes killed members from the group, and lets other members remove this one if its process is killed. The group
@@ -25,6 +26,13 @@ func (s *groupSubscription) watchMembers() (stop func()) {
 	return database.Watch(presence.Holder{
 		Scope: presence.GroupScope(s.config.ConsumerGroup), Name: s.removableID, Release: s.removeKilled, Logger: s.logger,
 	})
+}
+
+// signMember follows each join, which may have given the member a new id.
+func (s *groupSubscription) signMember() {
+	if database, ok := s.stored.table.(watcher); ok {
+		database.Sign()
+	}
 }
 
 // removableID returns the member's id. It returns "" for a member with an InstanceID, whose partitions wait for its successor.

@@ -49,7 +49,10 @@ func (s *groupSubscription) groupOptions() []kgo.Opt {
 		}
 	}
 	options := []kgo.Opt{
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { s.member.end() }),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {
+			s.member.end()
+			s.signMember()
+		}),
 		kgo.OnPartitionsRevoked(leaving(s.revoked)),
 		kgo.OnPartitionsLost(leaving(s.lost)),
 		kgo.WithHooks(groupWatcher{s}),

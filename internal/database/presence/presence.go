@@ -60,6 +60,7 @@ type Process struct {
 	login  atomic.Pointer[Login] // nil until a connection has held the lock
 	signed atomic.Bool           // the table may have this process's names
 	lost   chan struct{}         // gets a signal when a connection for wake-ups has failed
+	named  chan struct{}         // gets a signal when there may be a new name to sign
 
 	mu        sync.Mutex
 	holders   []*Holder
@@ -70,7 +71,7 @@ type schemaKey string
 
 // Of returns the same Process for all users of a pool and schema.
 func Of(db *sql.DB, schema string) *Process {
-	fresh := &Process{schema: schema, lock: rand.Int64(), lost: make(chan struct{}, 1)}
+	fresh := &Process{schema: schema, lock: rand.Int64(), lost: make(chan struct{}, 1), named: make(chan struct{}, 1)}
 	p, _ := postgres.StateOf(db).Notes.LoadOrStore(schemaKey(schema), fresh)
 	return p.(*Process)
 }
@@ -88,6 +89,7 @@ func Watch(db *sql.DB, schema string, h Holder) (stop func()) {
 		go w.run(ctx)
 	}
 	p.holders = append(p.holders, &h)
+	p.Sign()
 	return func() { p.remove(&h) }
 }
 
@@ -115,14 +117,21 @@ func (p *Process) Lock(ctx context.Context, conn *pgconn.PgConn, login Login) er
 	}
 	if len(results) > 0 && len(results[0].Rows) > 0 {
 		p.login.Store(&login)
+		p.Sign()
 	}
 	return nil
 }
 
 // Lost reports that a connection has failed. The process then withdraws its names at once, unless it has its lock again.
-func (p *Process) Lost() {
+func (p *Process) Lost() { signal(p.lost) }
+
+// Sign stores the holders' names before the next look, because a process often crashes on its first events. Call it when a holder gets
+// a new name. It does not wait.
+func (p *Process) Sign() { signal(p.named) }
+
+func signal(c chan<- struct{}) {
 	select {
-	case p.lost <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }

@@ -45,14 +45,7 @@ type watcher struct {
 
 func (w *watcher) run(ctx context.Context) {
 	pause := interval
-	for {
-		select {
-		case <-time.After(pause):
-		case <-w.process.lost:
-			w.disturbed = true
-		case <-ctx.Done():
-			return
-		}
+	for w.awaitLook(ctx, pause) {
 		pause = interval
 		holders, login := w.process.currentHolders(), w.process.login.Load()
 		if len(holders) == 0 || login == nil {
@@ -67,6 +60,42 @@ func (w *watcher) run(ctx context.Context) {
 		if isRefusal(err) {
 			pause = refusedInterval
 		}
+	}
+}
+
+// awaitLook waits until the next look is due, and signs new names meanwhile. It returns false if ctx has ended.
+func (w *watcher) awaitLook(ctx context.Context, pause time.Duration) bool {
+	named := w.process.named
+	if pause == refusedInterval { // the server would refuse the names too
+		named = nil
+	}
+	due := time.After(pause)
+	for {
+		select {
+		case <-named:
+			w.sign(ctx)
+		case <-due:
+			return true
+		case <-w.process.lost:
+			w.disturbed = true
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// sign updates the process's own names. It is no look, because quick looks would leave a living process no time to lock again.
+func (w *watcher) sign(ctx context.Context) {
+	holders := w.process.currentHolders()
+	if len(holders) == 0 || w.process.login.Load() == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+	defer cancel()
+	held, _, err := w.compare(ctx, holders)
+	if err != nil || !held { // the next look tries again, and logs a lasting error
+		w.disturbed = true
 	}
 }
 
@@ -87,7 +116,6 @@ func (w *watcher) look(ctx context.Context, holders []*Holder, login Login) erro
 	if err != nil {
 		return err
 	}
-	w.process.signed.Store(held)
 	before := w.misses
 	w.misses, w.forgotten = map[signature]int{}, nil
 	if !held {
@@ -121,7 +149,11 @@ func (w *watcher) compare(ctx context.Context, holders []*Holder) (held bool, ab
 	forgotten := append([]string{}, w.forgotten...) // a nil slice would be NULL
 	absent, err = postgres.Collect(ctx, w.db, func(s *signature) []any { return []any{&held, &s.scope, &s.name} },
 		postgres.Statement(compareSQL, w.process.schema), w.process.lock, pq.Array(scopes), pq.Array(names), pq.Array(forgotten))
-	return held, slices.DeleteFunc(absent, func(s signature) bool { return s.name == "" }), err
+	if err != nil {
+		return false, nil, err
+	}
+	w.process.signed.Store(held)
+	return held, slices.DeleteFunc(absent, func(s signature) bool { return s.name == "" }), nil
 }
 
 // judge releases the work of a name that has been absent for long enough. It reports whether the name needs no further look.

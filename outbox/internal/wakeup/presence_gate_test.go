@@ -65,7 +65,7 @@ func start(t *testing.T, driver, dsn, scope, name string) *process {
 	return p
 }
 
-// looking is called once for each look.
+// looking is called once for each look, and for each Sign.
 func (p *process) looking() string {
 	p.looks.Add(1)
 	return p.name
@@ -135,6 +135,23 @@ func TestTheWorkOfAKilledProcessIsReleasedOnceByItsOwnScope(t *testing.T) {
 			require.Empty(t, member.hasReleased())
 		})
 	}
+}
+
+// After 60 looks, an absent name is deleted. So it outlasts the new names only if they neither wait for looks nor count as looks.
+func TestANewNameIsSignedBetweenTheLooks(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	p := start(t, "pgx", dsn, presence.RelayScope, "relay")
+	testkit.Exec(t, db, "insert into millrace.process_presence (scope, name, lock) values ('group other', 'absent', 1)")
+	var id atomic.Int64
+	name := func() string { return fmt.Sprint("member", id.Load()) }
+	defer presence.Watch(p.db, "millrace", presence.Holder{Scope: presence.GroupScope("billing"), Name: name, Logger: &p.log})()
+	for range 65 {
+		id.Add(1)
+		presence.Of(p.db, "millrace").Sign()
+		testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) from millrace.process_presence where name = $1", name())
+	}
+	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.process_presence where name = 'absent'"))
 }
 
 func TestALivingProcessIsNotTakenForDead(t *testing.T) {
