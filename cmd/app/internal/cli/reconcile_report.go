@@ -129,9 +129,28 @@ func inWords(states map[string]int64) string {
 	return strings.Join(words, ", ")
 }
 
-// first returns the index of the first listed finding of a kind, or -1.
-func (r reconcileTable) first(kind string) int {
-	return slices.IndexFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind == kind })
+// advise names the commands that close the report's open findings.
+func (r reconcileTable) advise(t table.Writer) {
+	first := map[string]ledger.Finding{} // of each kind that a command can close
+	for _, f := range slices.Backward(r.Anomalies) {
+		if f.State != ledger.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
+			first[f.Kind] = f
+		}
+	}
+	if f, found := first[ledger.KindMissingInTopic]; found && r.Broker == "" {
+		t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", f.Kind)
+	}
+	if f, found := first[ledger.KindBehindLog]; found {
+		t.SetCaption("Deliver events that are %s with: millrace reconcile refill --consumer %s --topic %s --dry-run",
+			f.Kind, f.Consumer, f.Topic)
+	}
+	if f, found := first[ledger.KindNotReceived]; found {
+		t.SetCaption("Deliver events that are %s with: millrace reconcile refill --not-received --consumer %s --topic %s --dry-run",
+			f.Kind, f.Consumer, f.Topic)
+	}
+	if len(first) > 0 {
+		t.SetCaption("Accept a finding with: millrace reconcile explain KIND SUBJECT --reason REASON")
+	}
 }
 
 // expired reports whether a consumer lacks the inbox row of an event that has expired from its topic.
@@ -217,20 +236,7 @@ func (r reconcileTable) show(t table.Writer) {
 	if r.Expired > 0 {
 		t.AppendRow(table.Row{"findings expired", r.Expired, ledger.KindExtraInTopic + " whose record is gone"})
 	}
-	if slices.ContainsFunc(r.Anomalies, func(f ledger.Finding) bool { return f.Kind != ledger.KindPeerUnreachable }) {
-		if r.Broker == "" && r.first(ledger.KindMissingInTopic) >= 0 {
-			t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", ledger.KindMissingInTopic)
-		}
-		if at := r.first(ledger.KindBehindLog); at >= 0 {
-			t.SetCaption("Deliver events that are %s with: millrace reconcile refill --consumer %s --topic %s --dry-run",
-				ledger.KindBehindLog, r.Anomalies[at].Consumer, r.Anomalies[at].Topic)
-		}
-		if at := r.first(ledger.KindNotReceived); at >= 0 {
-			t.SetCaption("Deliver events that are %s with: millrace reconcile refill --not-received --consumer %s --topic %s --dry-run",
-				ledger.KindNotReceived, r.Anomalies[at].Consumer, r.Anomalies[at].Topic)
-		}
-		t.SetCaption("Accept a finding with: millrace reconcile explain KIND SUBJECT --reason REASON")
-	}
+	r.advise(t)
 	t.AppendSeparator()
 	for n, f := range r.Anomalies {
 		if n == shownFindings {

@@ -20,3 +20,21 @@ func TestAReportAdvisesOnlyTheRemedyOfItsFindings(t *testing.T) {
 		require.Equal(t, kind == ledger.KindMissingInTopic, strings.Contains(out.String(), "reconcile repair"), out.String())
 	}
 }
+
+func TestAReportAdvisesNothingForAnExplainedFinding(t *testing.T) {
+	t.Parallel()
+	shown := func(findings ...ledger.Finding) string {
+		var out strings.Builder
+		report := ledger.Report{Anomalies: findings}
+		require.NoError(t, (&command.App{Stdout: &out, Stderr: &out}).Document(report, reconcileTable{report}.show))
+		return out.String()
+	}
+	explained := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingExplained, Consumer: "audit", Topic: "orders"}
+	open := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "billing", Topic: "orders"}
+
+	require.NotContains(t, shown(explained), "millrace reconcile")
+
+	both := shown(explained, open)
+	require.Contains(t, both, "reconcile refill --consumer billing")
+	require.Contains(t, both, "reconcile explain")
+}
