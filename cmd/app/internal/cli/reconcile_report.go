@@ -131,7 +131,8 @@ func inWords(states map[string]int64) string {
 
 // advise names the commands that close the report's open findings.
 func (r reconcileTable) advise(t table.Writer) {
-	first := map[string]ledger.Finding{} // of each kind that a command can close
+	// The loop runs backward, so the map keeps the first open finding of each kind.
+	first := map[string]ledger.Finding{}
 	for _, f := range slices.Backward(r.Anomalies) {
 		if f.State != ledger.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
 			first[f.Kind] = f

@@ -32,10 +32,11 @@ func TestAReportAdvisesNothingForAnExplainedFinding(t *testing.T) {
 	t.Parallel()
 	explained := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingExplained, Consumer: "audit", Topic: "orders"}
 	open := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "billing", Topic: "orders"}
+	later := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "shipping", Topic: "orders"}
 
 	require.NotContains(t, shownReport(t, explained), "millrace reconcile")
 
-	both := shownReport(t, explained, open)
-	require.Contains(t, both, "reconcile refill --consumer billing")
-	require.Contains(t, both, "reconcile explain")
+	mixed := shownReport(t, explained, open, later)
+	require.Contains(t, mixed, "reconcile refill --consumer billing")
+	require.Contains(t, mixed, "reconcile explain")
 }
