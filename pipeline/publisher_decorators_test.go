@@ -86,3 +86,26 @@ func TestAMessageCommitsByItselfWhileWithTxPublishesItToo(t *testing.T) {
 	require.NoError(t, tx.rollback())
 	require.Equal(t, []string{"orders"}, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"))
 }
+
+// auditing is a decorator that also publishes a copy of each message to the topic "audit".
+type auditing struct{ message.Publisher }
+
+func (p auditing) Publish(topic string, messages ...*message.Message) error {
+	for _, msg := range messages {
+		if err := p.Publisher.Publish("audit", msg.Copy()); err != nil {
+			return err
+		}
+	}
+	return p.Publisher.Publish(topic, messages...)
+}
+
+func TestADecoratorsCopyForAnotherTopicCommitsByItself(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"outbox", "pgxtx"} {
+		p := openOnKafka(t)
+		tx := beginWith(t, way, p, auditing{p.Publisher()})
+		require.NoError(t, tx.Publish("orders", plain(t.Context(), "order")), way)
+		require.NoError(t, tx.rollback())
+		require.Equal(t, []string{"audit"}, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"), way)
+	}
+}
