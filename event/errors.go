@@ -39,8 +39,8 @@ func IsPermanent(err error) bool {
 // waits in the inbox for this time, at most for a day, and is delivered again. This works even if you have not configured
 // middleware.Park. Park.Policy decides whether later events of its key wait.
 //
-// The error does not count as a failed attempt, but each wait counts as one of Park.MaxRounds. If MaxRounds is 0, the limit is 100
-// waits, or a day of retries under a pipeline's Middleware or in a handlers.Call route.
+// The error does not count as a failed attempt, but each wait counts as one of Park.MaxRounds. If MaxRounds is 0, the limit is the
+// time Park.For. Without both, it is 100 waits, or a day of retries under a pipeline's Middleware or in a handlers.Call route.
 // Beyond the limit, the event becomes a dead letter.
 //
 // RetryAfter has no effect on an error that is also marked as [Permanent]. It also has no effect where nothing can park the event, as

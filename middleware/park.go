@@ -2,25 +2,35 @@ package middleware
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/fate"
 )
 
 // Park configures later tries for an event whose immediate retries have failed. The event is parked: it waits in the inbox while its
 // partition continues. An inbox.Subscriber delivers it again after growing delays with jitter. Each of these deliveries is a round.
 //
+//	middleware.Park{For: 24 * time.Hour} // retry for a day
+//
 // With the zero value, an event is parked only if its handler returns event.RetryAfter, or if it keeps causing an infrastructure error,
-// as [DeadLetter] describes.
+// as [DeadLetter] describes. A pipeline's Middleware and handlers.Call retry for a day by default.
 //
-// If events are retried for a day and both delays have their defaults, rounds can come early. One event for each error keeps short
-// delays, and each success ends the delay of up to two events with the same error. With MaxRounds or with other delays, no round is early.
+// If a time limits the retries and both delays have their defaults, rounds can come early. One event for each error keeps short delays,
+// and each success ends the delay of up to two events with the same error. With MaxRounds or with other delays, no round is early.
 //
-// A permanent error makes a dead letter at once. A replayed dead letter gets only one round.
+// A permanent error makes a dead letter at once. A replayed dead letter gets the whole time again, or with MaxRounds only one round.
 type Park struct {
-	// MaxRounds is the number of rounds after an event was parked. Each round has all the attempts of Retry. With 0, the default, a
-	// failed event becomes a dead letter at once.
+	// For is how long a failing event is retried. The time begins when the event's first round fails, and the first round that fails
+	// after that time makes a dead letter. The consumer's role needs its rights on the table inbox_call, which has the time.
+	//
+	// The longest value is 7 days, half of the 14 days after which retention deletes an event by default. Retention cannot delete a
+	// parked event, or the later events of its key. Set For or MaxRounds, not both.
+	For time.Duration
+	// MaxRounds is the number of rounds after an event was parked. Each round has all the attempts of Retry. Use it only if you need
+	// an exact number of attempts, because it turns off early rounds and the default IdempotencyKeyLifetime of a consumer.
 	MaxRounds int
 	// MinDelay is the shortest delay. The first round starts after one to two times MinDelay. The default is 1 s.
 	MinDelay time.Duration
@@ -34,6 +44,15 @@ type Park struct {
 func (p Park) Validate() error {
 	p = Park(delivery.Park(p).WithDefaults())
 	var errs []error
+	switch {
+	case p.For < 0:
+		errs = append(errs, fmt.Errorf("For: %s is negative: use a time such as 24h", p.For))
+	case p.For > fate.MaxRetryTime:
+		errs = append(errs, fmt.Errorf("For: %s is too long, because retention cannot delete a parked event: use at most %s, which is 7 days", p.For, fate.MaxRetryTime))
+	}
+	if p.For != 0 && p.MaxRounds != 0 {
+		errs = append(errs, errors.New("For and MaxRounds are both set, but a time or a number limits the rounds: remove MaxRounds"))
+	}
 	if p.MaxRounds < 0 {
 		errs = append(errs, errors.New("MaxRounds is negative"))
 	}

@@ -4,7 +4,7 @@
 // A service needs [New], [Router.Consume], [Router.Outbox] and [Router.Run].
 //
 //	r, err := router.New(db, router.Config{Publisher: publisher, SubscriberConstructor: subscribe}, logger)
-//	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+//	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 //	err = r.Consume("order-projection", settings, orderPaid.On(project))
 //	err = r.Run(ctx)
 //
