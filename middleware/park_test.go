@@ -264,6 +264,17 @@ func TestParkNamesEveryBadField(t *testing.T) {
 	require.NoError(t, middleware.Park{}.Validate())
 }
 
+func TestForIsRefusedWithItsReason(t *testing.T) {
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	require.NoError(t, middleware.Park{For: week}.Validate())
+	require.ErrorContains(t, middleware.Park{For: week + time.Second}.Validate(), "For: 168h0m1s is too long")
+	require.ErrorContains(t, middleware.Park{For: -time.Hour}.Validate(), "For: -1h0m0s is negative")
+	require.ErrorContains(t, middleware.Park{For: time.Hour, MaxRounds: 3}.Validate(), "For and MaxRounds are both set")
+	withoutDB := middleware.DeadLetter{Publisher: newRig(t).outbox, Park: middleware.Park{For: time.Hour}}
+	require.ErrorContains(t, withoutDB.Validate(), "Park needs DB")
+}
+
 func TestRoundsAreFurtherAndFurtherAwayWithinTheirBounds(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -126,3 +126,19 @@ func TestAPanicThatIsStillParkedUnderMiddlewareFailsTheTest(t *testing.T) {
 	require.Empty(t, said(panics, func(kit *millracetest.Kit) { kit.DeadLetters() }))
 	require.Empty(t, said(func(*message.Message) error { return errors.New("no credit") }, ends))
 }
+
+func TestAPanicThatIsStillParkedForATimeFailsTheTest(t *testing.T) {
+	t.Parallel()
+	park := middleware.Park{For: time.Hour}
+	said := func(shared middleware.Park, own *middleware.Park) string {
+		var config millracetest.Config
+		config.Router.Park = shared
+		return failure(config, func(kit *millracetest.Kit) {
+			route := handlers.Route{Topic: "orders", Handler: func(*message.Message) error { panic("no customer") }}
+			require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{Park: own}, route))
+			kit.Deliver("orders", event.New("placed", nil, event.WithID("a")))
+		})
+	}
+	require.Regexp(t, `parked event "a" after a panic.*no customer`, said(park, nil))
+	require.Regexp(t, `parked event "a" after a panic.*no customer`, said(middleware.Park{}, &park))
+}

@@ -111,3 +111,17 @@ func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 		require.NoError(t, errors.Join(own.Close(), <-ended, p.Close()))
 	}
 }
+
+func TestForNeedsTheRightToCountItsTime(t *testing.T) {
+	t.Parallel()
+	owner, dsn := testkit.MigratedDatabase(t)
+	db := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
+	testkit.Exec(t, owner, "revoke all on millrace.inbox_call from "+testkit.Scan[string](t, db, "select current_user"))
+	p, err := pipeline.New(db, pipeline.Config{Broker: pipeline.Postgres, Park: forADay}, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.Handle("books", "orders", func(*message.Message) error { return nil }))
+	testkit.Run(t, p)
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		assert.ErrorContains(c, p.Health(t.Context()), "inbox_call")
+	}, patience, 20*time.Millisecond)
+}

@@ -4,6 +4,7 @@ package recovery_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -63,6 +64,12 @@ func (f *fault) asCall(config handlers.ConsumerConfig) {
 	require.NoError(f.t, f.Consume("worker", config, handlers.Call(handlers.Event[job]{Topic: "jobs", Type: "queued"}, "send", call, nil)))
 }
 
+func (f *fault) asRoute(config handlers.ConsumerConfig) {
+	config.Retry = &middleware.Retry{MaxRetries: middleware.NoRetries}
+	handle := func(_ context.Context, _ *sql.Tx, j job) error { return f.work(j.N < 0) }
+	require.NoError(f.t, f.Consume("worker", config, handlers.Event[job]{Topic: "jobs", Type: "queued"}.On(handle)))
+}
+
 func (f *fault) send(id string, n int) {
 	f.Deliver("jobs", event.New("queued", fmt.Appendf(nil, `{"N": %d}`, n), event.WithID(id), event.PartitionKey(id)))
 }
@@ -81,6 +88,7 @@ func TestParkedEventsContinueSoonAfterTheirFault(t *testing.T) {
 			f.onOwnRouter(handlers.ConsumerConfig{NoTransaction: true, Park: &middleware.Park{MinDelay: time.Second}})
 		},
 		"Call": func(f *fault) { f.asCall(handlers.ConsumerConfig{}) },
+		"For":  func(f *fault) { f.asRoute(handlers.ConsumerConfig{Park: &middleware.Park{For: time.Hour}}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -99,6 +99,7 @@ func TestOneSuccessWakesAllEventsWithItsErrorAndNoOthers(t *testing.T) {
 		},
 		"first stage": ownRouter(handlers.ConsumerConfig{NoTransaction: true, Park: &middleware.Park{MinDelay: time.Second}}),
 		"Call":        consume(handlers.ConsumerConfig{}, (*service).call),
+		"For":         consume(handlers.ConsumerConfig{Park: &middleware.Park{For: time.Hour}}, (*service).handler),
 	} {
 		for brokerName, broker := range brokers {
 			t.Run(name+"/"+brokerName, func(t *testing.T) {
@@ -144,6 +145,10 @@ func TestCountedRoundsOwnDelaysAndRequestedWaitsAreNotCutShort(t *testing.T) {
 		"own chain": func(s *service) func() {
 			return s.startOwnRouter(handlers.ConsumerConfig{}, succeed,
 				middleware.DeadLetter{DB: s.db, Park: *counted}.Middleware, middleware.Dedup{DB: s.db}.Middleware)
+		},
+		"one failed round": func(s *service) func() {
+			s.change("alike1", "rounds = 0")
+			return s.startOwnRouter(handlers.ConsumerConfig{}, succeed)
 		},
 		"RetryAfter": func(s *service) func() {
 			s.change("%", "error_class = 'retry_after'")

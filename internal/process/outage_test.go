@@ -39,3 +39,17 @@ func TestOutageHasOneBeginningGrowingRemindersAndOneEnd(t *testing.T) {
 		require.Equal(t, "3h20m0s", ends[0].Fields["failed_for"])
 	})
 }
+
+func TestAFloodAdmitsTenLinesAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var flood outage.Flood
+		for range 2 {
+			for range 10 {
+				require.True(t, flood.Admits())
+			}
+			<-time.After(time.Minute - time.Second)
+			require.False(t, flood.Admits())
+			<-time.After(time.Second)
+		}
+	})
+}

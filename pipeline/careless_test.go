@@ -1,0 +1,43 @@
+package pipeline_test
+
+import (
+	"testing"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+func TestAStopLosesNoEventOfACarelessHandler(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	for name, broker := range carelessBrokers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			otherWays := []*careless{
+				{way: "chain"}, {way: "consume"}, {way: "batch"}, {way: "slice"}, {way: "first", parked: true}, {way: "second", parked: true},
+			}
+			s := newCarelessService(t, broker, append(bothStages(), otherWays...)...)
+			stop := s.start()
+			s.beginSlowCalls()
+			stop()
+			s.start()
+			s.requireNoLoss()
+		})
+	}
+}
+
+func TestAPoisonQueueTakesNoEventWhoseHandlerReturnsOnStopping(t *testing.T) {
+	t.Parallel()
+	for name, broker := range carelessBrokers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newCarelessService(t, broker, &careless{way: "first", poisons: true}, &careless{way: "second", poisons: true})
+			s.interruption, s.config.CloseTimeout = event.Stopping, patience
+			stop := s.start()
+			s.beginSlowCalls()
+			stop()
+			s.start()
+			s.requireNoLoss()
+		})
+	}
+}
