@@ -1,29 +1,37 @@
 package inbox
 
+// This file rolls a shared transaction back, and limits the damage if an effect has ended it against the rules. There are two
+// cases:
+//
+//   - The effect has committed. That commit includes the inbox rows of all members, also of those whose effects have not run. Their
+//     rows must be deleted, or their events would be lost as duplicates.
+//   - The effect has run the statement ROLLBACK. Each later statement has then committed by itself, without an inbox row. A retry
+//     would repeat those writes, so the events that may have made them become dead letters, and a person decides.
+//
+// The inbox rows tell the two cases apart: they still exist only after a commit.
+
 import (
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// An effect that ends a shared transaction, against the rules, harms the other events too. Its commit includes the inbox rows of
-// events that have not run. After its ROLLBACK, later effects commit without an inbox row. This file repairs what can be proven,
-// and gives the other events up.
-
-// continueAfterCommit is called if all effects have succeeded, but the session has left the transaction. If that was a commit,
-// every effect has run once, so the batch can end as usual.
+// continueAfterCommit is called if all effects have succeeded, but the session has left the transaction. If an effect has
+// committed, every effect has still run exactly once, so the batch can end as usual. Otherwise continueAfterCommit returns an
+// error.
 func (t *sharedTx) continueAfterCommit(taken []*member) error {
 	committed, err := t.committed(t.ctx, t.tx, taken)
 	if err != nil || !committed {
 		t.escaped = true
 		return infrastructure("batch: check transaction", errors.Join(errEnded, err))
 	}
-	t.unsafe = true
+	t.leaked = true
 	for _, m := range taken {
 		if m.wrote {
 			t.store.reportCommit(&m.event)
@@ -32,7 +40,8 @@ func (t *sharedTx) continueAfterCommit(taken []*member) error {
 	return nil
 }
 
-// committed reports whether the inbox rows that the transaction inserted still exist, although it is over.
+// committed reports whether the transaction, which is over, has committed its inbox rows. They commit together, so it looks only at
+// the first.
 func (t *sharedTx) committed(ctx context.Context, on postgres.Executor, taken []*member) (bool, error) {
 	first := &taken[0].event
 	if first.Replayed {
@@ -44,52 +53,85 @@ func (t *sharedTx) committed(ctx context.Context, on postgres.Executor, taken []
 	return rows[first.ID], err
 }
 
-// abandon rolls back after cause. If an effect had ended the transaction before, abandon settles the members that must not run again.
+// abandon rolls the transaction back after the error cause. Usually that is all, and abandon returns cause. But if an effect had
+// ended the transaction before, abandon gives a final result to each member that must not run again, and returns errEnded.
 func (t *sharedTx) abandon(taken []*member, cause error) error {
 	state := t.rollBack(failure.Usable)
-	if !slices.ContainsFunc(taken, func(m *member) bool { return m.wrote }) {
+	anyWrote := slices.ContainsFunc(taken, func(m *member) bool { return m.wrote })
+	if !anyWrote {
 		return cause
 	}
 	escaped := t.escaped || state == failure.Escaped
-	ordinary := !escaped && !t.unsafe && (t.culprit == nil || t.ctx.Err() != nil) // probably an ordinary failure, or an outage
-	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
-	limit := postgres.SettleTimeout
-	// A database that is only slow gets its time: after an unseen commit, the events that have not run would be lost.
-	if ordinary && (t.silent || t.ctx.Err() != nil || state == failure.Lost && slices.ContainsFunc(taken, stopped)) {
-		limit = answerTimeout
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	// A cancelled context ends the transaction too, so an effect is only suspected if the context is still alive.
+	suspected := t.culprit != nil && t.ctx.Err() == nil
+	ordinary := !escaped && !t.leaked && !suspected // nothing suggests more than a failed effect or an outage
+
+	// Look for a commit in any case, because an effect may have committed and then begun another transaction.
+	ctx, cancel := context.WithTimeout(context.Background(), t.lookupLimit(taken, state, ordinary))
 	defer cancel()
 	committed, err := t.committed(ctx, t.store.db, taken)
 	switch {
-	case committed || t.unsafe:
-		t.salvage(taken, !t.inserting && (t.culprit != nil || state == failure.Escaped))
+	case committed || t.leaked:
+		// After the commit, an effect may have begun a second transaction, whose writes were rolled back just now. abandon assumes that
+		// there was none if the batch has stopped at the culprit, or if the rollback has found no transaction.
+		endIsKnown := t.culprit != nil || state == failure.Escaped
+		t.salvage(taken, !t.inserting && endIsKnown)
 	case escaped:
-		for _, m := range taken {
-			if m == t.culprit || t.culprit == nil && m.wrote {
-				t.giveUp(m)
-			}
-		}
+		t.giveUpAfterRollback(taken)
 	case err == nil || ordinary:
 		return cause
 	}
 	if err != nil {
-		t.reportOpen(taken, err)
+		t.reportUncertain(taken, err)
 	}
-	t.unsafe = true
+	t.leaked = true
 	return infrastructure("batch", errEnded)
 }
 
-// salvage settles the members of a transaction that an effect has committed. whole means that each effect that succeeded has
-// committed all but its queued rows. Otherwise some effects ran in a later transaction, which was rolled back.
-func (t *sharedTx) salvage(taken []*member, whole bool) {
+// lookupLimit returns how long abandon waits to learn whether an effect has committed. A database that is only slow gets the full
+// time, because after an unnoticed commit, the events that have not run would be lost. The wait is short only if the failure is
+// ordinary, and the database seems to be down or the process is stopping.
+func (t *sharedTx) lookupLimit(taken []*member, state failure.TxState, ordinary bool) time.Duration {
+	if !ordinary {
+		return postgres.SettleTimeout
+	}
+	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
+	cancelled := t.ctx.Err() != nil
+	lostInShutdown := state == failure.Lost && slices.ContainsFunc(taken, stopped)
+	if t.silent || cancelled || lostInShutdown {
+		return answerTimeout
+	}
+	return postgres.SettleTimeout
+}
+
+// giveUpAfterRollback makes a dead letter of the event whose effect has run ROLLBACK. If that effect is unknown, it does so for
+// each event whose effect has run.
+func (t *sharedTx) giveUpAfterRollback(taken []*member) {
+	for _, m := range taken {
+		suspect := t.culprit == nil && m.wrote
+		if m == t.culprit || suspect {
+			t.giveUp(m)
+		}
+	}
+}
+
+// salvage decides about each member of a transaction that an effect has committed. A member keeps its inbox row if its effect is
+// known to be part of that commit. Every other member loses its row. If its effect has not run, it is then handled again. If its
+// effect has run, nobody knows whether the writes have committed, so it becomes a dead letter.
+//
+// successesCommitted means that each successful effect has committed, except for its queued rows. It is false if some effects may
+// have run in a later transaction, which was rolled back, or if the insert of the queued rows has begun.
+func (t *sharedTx) salvage(taken []*member, successesCommitted bool) {
 	ctx, cancel := postgres.Settling(context.Background())
 	defer cancel()
-	// The row of an event that has waited cannot be given back, because its payload is gone.
-	keepsRow := func(m *member) bool { return m == t.culprit || m.event.Replayed || whole && m.outcome == Applied }
-	loses := func(m *member) bool { return !keepsRow(m) }
-	if err := t.undo(ctx, t.store.db, taken, loses); err != nil {
-		t.reportOpen(slices.DeleteFunc(slices.Clone(taken), keepsRow), err)
+	keepsRow := func(m *member) bool {
+		cannotRunAgain := m.event.Replayed // taking the event has removed its payload from the row
+		effectCommitted := successesCommitted && m.outcome == Applied
+		return m == t.culprit || cannotRunAgain || effectCommitted
+	}
+	losesRow := func(m *member) bool { return !keepsRow(m) }
+	if err := t.deleteInboxRows(ctx, t.store.db, taken, losesRow); err != nil {
+		t.reportUncertain(slices.DeleteFunc(slices.Clone(taken), keepsRow), err)
 	}
 	for _, m := range taken {
 		switch {
@@ -101,26 +143,32 @@ func (t *sharedTx) salvage(taken []*member, whole bool) {
 	}
 }
 
-// complete inserts the queued rows of a member whose inbox row has committed.
+// complete finishes a member that keeps its inbox row. If its effect has succeeded, complete inserts the rows that the effect has
+// queued. If the effect or that insert has failed, the member gets a permanent error, because its row now prevents a retry.
 func (t *sharedTx) complete(ctx context.Context, m *member) {
 	err := errors.Join(m.err, m.reason)
-	if m.outcome == Applied && m.later != nil {
-		err = t.store.insertAlone(ctx, m.later)
+	if m.outcome == Applied && m.queuedRows != nil {
+		err = t.store.insertAlone(ctx, m.queuedRows)
 	}
 	m.salvaged = true
 	if m.outcome != Applied || err != nil {
 		m.outcome, m.err = 0, failure.SelfCommit.Explain(err)
 	}
-	t.store.reportCommit(&m.event) // the culprit may have rolled back what followed another effect's commit
+	// Log every such member, and not only the culprit. An earlier effect may have committed, and the culprit may only have rolled
+	// back what followed.
+	t.store.reportCommit(&m.event)
 }
 
+// giveUp stores the member's event as a dead letter, and gives the member a permanent error.
 func (t *sharedTx) giveUp(m *member) {
 	t.store.giveUp(&m.event)
-	m.salvaged, m.outcome, m.err = true, 0, failure.SelfRollback.Explain(nil)
+	m.salvaged = true
+	m.outcome, m.err = 0, failure.SelfRollback.Explain(nil)
 }
 
-// reportOpen logs the events that may have an inbox row without an effect. A delivery would take them for duplicates.
-func (t *sharedTx) reportOpen(members []*member, err error) {
+// reportUncertain logs the events that may have an inbox row without an effect. Their next delivery would count as a duplicate, so
+// a person must check them.
+func (t *sharedTx) reportUncertain(members []*member, err error) {
 	for _, m := range members {
 		t.store.logger.Error("A handler ended the transaction of this event's batch; check that the event takes effect",
 			fmt.Errorf("%w: %w", failure.ErrEndedByHandler, err), m.event.logFields())
@@ -129,7 +177,7 @@ func (t *sharedTx) reportOpen(members []*member, err error) {
 
 // insertAlone inserts queued rows in a transaction of their own.
 func (s *Store) insertAlone(ctx context.Context, rows *queue) error {
-	if len(rows.runs) == 0 {
+	if len(rows.groups) == 0 {
 		return nil
 	}
 	return ownTx.Run(ctx, s.db, func(tx *sql.Tx) error { return insertQueued(ctx, tx, []*queue{rows}) })

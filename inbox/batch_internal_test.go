@@ -24,7 +24,7 @@ func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
 	b.join(first)
 	b.join(second)
 	b.leave(first)
-	testkit.Await(t, second.settled, 20*time.Second, "the second still waits") // alone, so that no database is needed
+	testkit.Await(t, second.finished, 20*time.Second, "the second still waits") // alone, so that no database is needed
 }
 
 func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *testing.T) {
@@ -39,7 +39,7 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
 	next.since = next.since.Add(time.Hour) // no timer can start it
 	b.join(next)
-	testkit.Await(t, next.settled, 20*time.Second, "the event waits although a transaction has ended")
+	testkit.Await(t, next.finished, 20*time.Second, "the event waits although a transaction has ended")
 }
 
 func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
@@ -72,7 +72,7 @@ func TestAnEventPassesThreeBatchesThatHangAfterQuickOnes(t *testing.T) {
 		b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
 		m := newMember(t.Context(), Event{ID: "a"}, Limits{})
 		b.join(m)
-		<-m.settled // alone, so that no database is needed
+		<-m.finished // alone, so that no database is needed
 		require.Equal(t, fillWait, time.Since(m.since))
 	})
 }

@@ -1,37 +1,78 @@
 package inbox
 
-// A Batch adapts the number and the size of its transactions. The callers of these methods hold its mutex.
+// A Batch adapts two numbers to its handlers. The width is how many transactions are open at once, from 3 to 16. The size is how
+// many events share one transaction, from 1 to BatchConfig.Size. Both begin at their maximum.
+//
+// The more rows the open transactions lock together, the more often one of them loses a race for a lock. So a lost race lowers the
+// width, and once the width is 3, the size. The width goes first, because large batches are what saves commits. While no race is
+// lost, both grow again in the opposite order.
+//
+// Call the methods of this file with b.mu held.
 
 import "github.com/millrace-go/millrace/internal/transport"
 
-// calmBatches is how many full batches in a row must lose no race before a shrunk batch grows by a quarter.
+// calmBatches is how many full batches in a row must lose no race before the size or the width grows.
 const calmBatches = 16
 
 // width returns over how many transactions the events spread.
-func (b *Batch) width() int { return max(b.widest-b.givenUp, transport.MinBatchesAtOnce) }
+func (b *Batch) width() int { return max(b.widest-b.widthCut, transport.MinBatchesAtOnce) }
 
-// giveWay follows the lost race of a batch of n events, which began at that width. Races grow with the rows that all open transactions
-// lock together. Fewer transactions lower that number as well as smaller ones do, and keep the gain of sharing.
-func (b *Batch) giveWay(n, width int) {
-	b.calm = 0
-	if width > transport.MinBatchesAtOnce {
-		b.givenUp = b.widest - max(b.width()/2, transport.MinBatchesAtOnce)
-	} else {
-		b.size = max(1, min(b.size, n/2))
+// giveWay reacts to a batch of n events that has lost a race. widthAtStart is the width when that batch began. One conflict often
+// fails several open batches. If each of them looked at the current width, the later ones would needlessly cut the size too.
+func (b *Batch) giveWay(n, widthAtStart int) {
+	b.calmEvents = 0
+	if widthAtStart > transport.MinBatchesAtOnce {
+		// Halve the width: 16, 8, 4, 3.
+		halved := max(b.width()/2, transport.MinBatchesAtOnce)
+		b.widthCut = b.widest - halved
+		return
+	}
+	// Allow half as many events as the failed batch had: 20 after a batch of 40. If the size is lower already, it stays.
+	b.size = max(1, min(b.size, n/2))
+}
+
+// resize reacts to a batch of n events that has lost no race. inTime is how many of their effects could start before the
+// transaction's time was up (batchTime).
+func (b *Batch) resize(n, inTime int) {
+	b.calmEvents += n
+	// The events that were not in time now run alone. If many transactions are open, that slows a busy server down further.
+	tooLarge := inTime < n && b.width() > transport.MinBatchesAtOnce
+	if tooLarge {
+		b.shrink(inTime)
+		b.calmEvents = 0
+		return
+	}
+	if b.calmEvents >= b.calmEventsToGrow() {
+		b.grow()
+		b.calmEvents = 0
 	}
 }
 
-// resize follows a batch of n events that has lost no race, and had the time to start inTime of them. A lost race can stop all open
-// transactions, so small batches grow later if many are open.
-func (b *Batch) resize(n, inTime int) {
-	b.calm += n
-	switch {
-	case inTime < n && b.width() > transport.MinBatchesAtOnce: // the others run alone, which slows a busy server down further
-		b.size, b.calm = min(b.size, max(b.size*3/4, inTime*3/4, 1)), 0
-	case b.calm < calmBatches*max(b.size, min(b.running+b.single, b.widest)):
-	case b.size < b.config.Size:
-		b.size, b.calm = min(b.config.Size, b.size+1+b.size/4), 0
-	default:
-		b.givenUp, b.calm = max(0, b.givenUp-1-b.width()/4), 0
+// shrink lowers the size so that the next batches end in time. It takes off only a quarter, from 60 to 45, because a single slow
+// effect may have used up the time. It also stops at three quarters of what the batch has managed: if inTime is always 20, the size
+// ends at 15.
+func (b *Batch) shrink(inTime int) {
+	smaller := max(b.size*3/4, inTime*3/4, 1)
+	b.size = min(b.size, smaller)
+}
+
+// calmEventsToGrow returns how many events must pass without a lost race before the Batch grows. Normally that is calmBatches full
+// batches: 320 events at a size of 20.
+//
+// A lost race can stop all open transactions, so small batches wait longer if many are open. At a size of 2 with 10 open
+// transactions, the Batch grows after 160 events, and not after 32.
+func (b *Batch) calmEventsToGrow() int {
+	open := min(b.running+b.single, b.widest)
+	return calmBatches * max(b.size, open)
+}
+
+// grow raises the size by a quarter plus one: from 1 to 2, or from 20 to 26. Once the size is back at its maximum, grow raises the
+// width in the same way: 3, 4, 6, 8, 11, 14, 16.
+func (b *Batch) grow() {
+	if b.size < b.config.Size {
+		b.size = min(b.config.Size, b.size+b.size/4+1)
+		return
 	}
+	step := b.width()/4 + 1
+	b.widthCut = max(0, b.widthCut-step)
 }

@@ -25,17 +25,44 @@
 // [Subscriber] then emits them to the same middleware and handler.
 package inbox
 
-// The names of the files say whom they serve.
+// # Terms
 //
-// The flow of an event:
+// The glossary of DESIGN.md has the public terms, such as parked, blocked, round and slice. The code of this package adds these:
 //
-//	store*, event*  the Store with its settings and offsets, and the event that it is given
-//	once*           the inbox row and its transaction, for one event or a slice
-//	batch*          events that share a transaction
-//	effect*         the call of the handler: its limits, its queued inserts, and what its failure means
-//	park*           parked events, their blocked keys, dead letters, and events without a route
-//	subscriber*     delivers parked and replayed events again
+//	effect     The work that a caller does in the inbox's transaction. Usually that is a handler with its middleware.
+//	budget     The time that an effect may take: Limits.HandlerTimeout, or less if the caller's context ends sooner.
+//	slot       The permission to use one of the pool's connections for effects.
+//	take       To write an event's row as done, in the transaction of its effect. A new event's row is inserted, and a
+//	           parked event's row is updated. An event that cannot be taken is a duplicate, or its key is blocked.
+//	settle     To end a delivery without an effect, in a short transaction: for example, to park or to bury the event.
+//	bury       To store an event as a dead letter. Each time counts as one death.
+//	follower   A blocked event. It waits behind the parked event of its key.
+//	release    To release a key is to make its first follower parked and due, or to unblock the key if it has none.
+//	           Only the files of replays use the word otherwise: a replay releases a dead letter to its consumer.
+//	due        A parked event is due once its column due_at has passed.
+//	claim      A Subscriber's right to deliver a parked event, for a limited time. To renew a claim is to extend that time.
+//	turn       The events of one key that a Subscriber's worker delivers in a row.
+//	sweep      A Subscriber's periodic search for keys that are blocked although they have no parked event.
+//	member     One event of a transaction that several events share.
+//	lost race  A statement has failed because of another transaction, for example in a deadlock or after lock_timeout.
+//	replayed   Emitted by a Subscriber. Event.Replayed is set for every event from the inbox, not only in an operator's replay.
+//	returned   Delivered as a dead-letter record that somebody has put back on the event's topic.
 //
-// The operator:
+// # In which order to read the files
 //
-//	operator*       list, correct, discard, replay, refill and pause
+// The first three steps are enough to change how a duplicate is recognised, or how a failed event is stored.
+//
+//	1. event.go, store.go    The event that a Store is given, and the Store with its settings.
+//	2. once.go               One event takes effect once. once_transaction.go has the commit and the failures, and
+//	                         effect.go has the call of the handler.
+//	3. park.go               A failed event waits. park_release_key.go lets its followers continue, and
+//	                         park_dead_letter.go gives it up.
+//	4. subscriber.go         A parked event is delivered again. Continue with subscriber_subscription.go,
+//	                         subscriber_claim.go, subscriber_turn.go and once_parked.go.
+//	5. batch.go              Events share a transaction. Continue with batch_member.go and batch_transaction.go.
+//	                         once_all.go uses the same transaction for a slice.
+//	6. operator_*.go         An operator lists, corrects, discards, replays, refills and pauses. Begin with
+//	                         operator_dead_letters.go.
+//
+// Every other file adds one detail to the file whose name it extends. The longer statements are in sql/, and each begins with a
+// list of its parameters.

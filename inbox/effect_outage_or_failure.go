@@ -1,5 +1,9 @@
 package inbox
 
+// This file helps to answer one question: is a failed attempt the event's fault, or an outage? Only the event's own failures count
+// towards its limit of retries. If an outage counted, healthy events would become dead letters. If a real failure did not count,
+// its event would be retried for ever.
+
 import (
 	"context"
 	"database/sql"
@@ -31,21 +35,26 @@ var (
 // ErrInfrastructure.
 func IsInfrastructure(err error) bool { return failure.IsInfrastructure(err) }
 
+// infrastructure marks err as an outage. doing names the step that has failed.
 func infrastructure(doing string, err error) error { return failure.Infrastructure(doing, err) }
 
-// connect begins the transaction. A failure is an outage, unless a hook of the pool refuses ctx twice, and lets another transaction
-// begin after each refusal. The hook may still refuse every event, for example while a service that it asks is down.
+// connect gets a connection and begins the transaction. A failure is usually an outage.
+//
+// The exception is a user's hook on the pool that refuses this event, for example because its tenant is unknown. Such a failure
+// must count. connect assumes it if a transaction without the values of ctx can begin, while one with them cannot. An outage that
+// has just ended looks the same once, so it must happen twice. The guess is wrong if the hook refuses every event, for example
+// while a service that it asks is down.
 func (t *effectTx) connect(ctx context.Context) (err error) {
 	db, options := t.store.db, t.store.isolation.options()
-	for again := false; ; again = true {
+	for try := 1; ; try++ {
 		t.tx, t.session, t.endTx, err = postgres.HoldSession(ctx, db, options)
-		t.held = t.session.Held
+		t.pgxConn = t.session.Held
 		switch {
 		case err == nil:
 			return nil
 		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err):
 			return infrastructure("begin", err)
-		case again:
+		case try == 2:
 			return failure.Lasting(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
 		}
 	}
@@ -56,31 +65,38 @@ func (t *effectTx) connect(ctx context.Context) (err error) {
 // answerTimeout is how long a ping may take before the database counts as unavailable.
 const answerTimeout = time.Second
 
-// sameTxSQL asks for a setting that the statement which takes an event makes for its transaction only.
+// sameTxSQL says whether the session is still in the inbox's transaction. The statement that takes an event turns the setting
+// millrace.handling on, and the end of the transaction turns it off.
 const sameTxSQL = "select current_setting('millrace.handling', true) is not distinct from 'on'"
 
-// observe returns the facts that need no statement. If the effect waited for the pool, the error gets the remedy.
+// observe returns the facts about a failed run that are known without asking the server. It also returns err, with advice added if
+// the effect timed out while it waited for a connection.
 func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 	ended := run.ctx.Err()
 	f := failure.Facts{
 		Error: failure.KindOf(err), Excused: run.late,
 		TimedOut: errors.Is(ended, context.DeadlineExceeded), Stopped: errors.Is(ended, context.Canceled),
 	}
-	f.Starved, err = t.slot.explain(&run.watch, err, run.allowed)
+	f.Starved, err = t.slot.noteStarvation(&run.watch, err, run.allowed)
 	return f, err
 }
 
-// probe asks the server for the state of a transaction in which an effect has failed. It does not ask a server that may be silent,
-// and it does not ask whether an error of a statement has aborted the transaction unless the verdict depends on that.
+// probe returns the state of a transaction in which an effect has failed with err. It normally asks the server.
+//
+// probe just assumes Usable in two cases. After a timeout or a stop, the server may not be answering. After an SQL error, the
+// transaction is probably aborted, and could answer no question. But for a few kinds of error, the verdict depends on whether they
+// came from this connection or from another. For those, probe always asks: if the question fails, this transaction is aborted.
 func (t *soleTx) probe(f failure.Facts, err error) failure.TxState {
-	if !f.Error.DependsOnSource() && (f.TimedOut || f.Stopped || postgres.State(err) != "") {
+	contextEnded := f.TimedOut || f.Stopped
+	if !f.Error.DependsOnSource() && (contextEnded || postgres.State(err) != "") {
 		return failure.Usable
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, postgres.SettleTimeout)
 	defer cancel()
 	var same bool
 	err = t.tx.QueryRowContext(ctx, sameTxSQL).Scan(&same)
-	if err == nil && !same { // RESET ALL removes the setting too
+	if err == nil && !same {
+		// The effect may only have run RESET ALL, which removes the setting too. So check who has written the event's row.
 		err = t.tx.QueryRowContext(ctx, t.store.query(ownRowSQL), t.event.Consumer, t.event.ID).Scan(&same)
 	}
 	switch {
@@ -93,7 +109,8 @@ func (t *soleTx) probe(f failure.Facts, err error) failure.TxState {
 	return failure.Usable
 }
 
-// rollBack ends the transaction and frees its connection. It returns the state that the rollback found, or else the one seen before.
+// rollBack ends the transaction, frees its connection, and returns the state that the transaction was in. The result of the
+// rollback often shows that state. If it shows nothing unusual, rollBack returns before, the state that the caller has seen.
 func (t *effectTx) rollBack(before failure.TxState) failure.TxState {
 	err := t.tx.Rollback()
 	t.endTx()
@@ -110,7 +127,7 @@ func (t *effectTx) rollBack(before failure.TxState) failure.TxState {
 	return before
 }
 
-// notCommitted returns the facts that an error of COMMIT gives.
+// notCommitted returns the facts that an error of COMMIT reveals.
 func notCommitted(err error) failure.Facts {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err)}
 	switch {
@@ -128,8 +145,10 @@ func notCommitted(err error) failure.Facts {
 	return f
 }
 
-// timedOutInSilence reports whether an effect ran out of time while the database did not answer. A closed socket means that the
-// server ignored the request to cancel. That is the only evidence if the pool has no connection left for a ping.
+// timedOutInSilence reports whether an effect ran out of time because the database did not answer. ctx is the effect's context.
+//
+// An error with an SQLSTATE is an answer. Otherwise a ping decides. If the pool has no connection left for a ping, the only
+// evidence is a closed socket: Millrace closes it when the server ignores the request to cancel a statement.
 func (s *Store) timedOutInSilence(ctx context.Context, err error) bool {
 	if !errors.Is(ctx.Err(), context.DeadlineExceeded) || postgres.State(err) != "" {
 		return false
@@ -142,14 +161,17 @@ func (s *Store) timedOutInSilence(ctx context.Context, err error) bool {
 
 const anchorSQL = "select {{schema}}.anchor()"
 
-// incarnation is an anchor of the database, which each restart or failover changes, and a time at which the database had it.
+// incarnation identifies one run of the database server, from a start to the next restart or failover.
 type incarnation struct {
-	anchor string
-	seen   time.Time
+	anchor string    // the result of anchorSQL, which each restart or failover changes
+	seen   time.Time // when the Store first read this anchor
 }
 
-// ranThrough reports whether the database answers, and has neither restarted nor been replaced since a time. Only such calls read the
-// anchor, so that a healthy event costs no statement. The first call therefore cannot tell, and the event's next delivery decides.
+// ranThrough reports whether the database answers, and has neither restarted nor been replaced since the given time. That is proven
+// if it still has an anchor that the Store saw before that time.
+//
+// Only ranThrough reads the anchor, so that a healthy event costs no extra statement. The first call therefore has nothing to
+// compare with, and returns false. If the event fails in the same way at its next delivery, that call can tell.
 func (s *Store) ranThrough(ctx context.Context, since time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()

@@ -1,26 +1,22 @@
 package inbox
 
+// This file implements event.QueueInsert. An effect queues INSERTs of one row each, and the inbox runs them at the end of the
+// transaction. Rows with the same query are merged into one statement, in a batch also across events. That saves a round trip for
+// each row.
+//
+// effect_queued_insert_query.go checks and splits a query, and effect_queued_insert_arguments.go copies its arguments.
+
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"maps"
-	"reflect"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -39,18 +35,19 @@ const (
 
 var errLate = errors.New("the handler has ended")
 
-// queue collects an effect's rows from event.QueueInsert, which are inserted at the end of the transaction.
+// queue collects the rows of one effect. The effect may add them from several goroutines.
 type queue struct {
 	mu     sync.Mutex
-	closed bool
-	failed error // the first call that was refused
-	broken error // from Fail; no savepoint undoes it
-	runs   []run
-	held   map[string]int // the number of runs of each query
+	closed bool  // the effect has returned
+	failed error // the error of the first row that add has refused
+	broken error // the error of Fail; unlike failed, it survives a rollback to a savepoint
+
+	groups     []rowGroup     // in the order of the calls; the queries A, A, B, A make three groups
+	groupCount map[string]int // how many groups each query has
 }
 
-// run holds consecutive rows of the same query.
-type run struct {
+// rowGroup holds consecutive rows of the same query.
+type rowGroup struct {
 	rowInsert
 	rows [][]any
 }
@@ -70,19 +67,21 @@ func (q *queue) add(query string, args []any) error {
 		}
 		return err
 	}
-	if last := len(q.runs) - 1; last >= 0 && q.runs[last].query == query {
-		q.runs[last].rows = append(q.runs[last].rows, row)
+	last := len(q.groups) - 1
+	if last >= 0 && q.groups[last].query == query {
+		q.groups[last].rows = append(q.groups[last].rows, row)
 		return nil
 	}
-	if q.held == nil {
-		q.held = map[string]int{}
+	if q.groupCount == nil {
+		q.groupCount = map[string]int{}
 	}
-	q.runs = append(q.runs, run{insert, [][]any{row}})
-	q.held[query]++
+	q.groups = append(q.groups, rowGroup{insert, [][]any{row}})
+	q.groupCount[query]++
 	return nil
 }
 
-// close stops accepting rows and reports whether any are queued. It returns the effect's error, or else the first error of add.
+// close stops accepting rows and reports whether any are queued. It returns err, the effect's own error. If that is nil, it returns
+// the error of Fail, or else the first error of add.
 func (q *queue) close(err error) (left bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -90,23 +89,26 @@ func (q *queue) close(err error) (left bool, failure error) {
 	if err == nil {
 		err = cmp.Or(q.broken, q.failed)
 	}
-	return len(q.runs) > 0, err
+	return len(q.groups) > 0, err
 }
 
-// Savepoint, Fail and Closed implement txcontext.Rows.
+// Savepoint returns a function that drops the rows that are queued after this call. It lets the queue follow a rollback to a
+// savepoint within the effect. Savepoint, Fail and Closed implement txcontext.Rows.
 func (q *queue) Savepoint() (rollBack func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	runs, held, failed := slices.Clone(q.runs), maps.Clone(q.held), q.failed // each run keeps its present length
+	// A shallow copy is enough, because add only appends rows, and each copied group keeps its present length.
+	groups, groupCount, failed := slices.Clone(q.groups), maps.Clone(q.groupCount), q.failed
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		if !q.closed {
-			q.runs, q.held, q.failed = runs, held, failed
+			q.groups, q.groupCount, q.failed = groups, groupCount, failed
 		}
 	}
 }
 
+// Fail makes the event fail with err, even if its effect returns nil.
 func (q *queue) Fail(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -119,13 +121,14 @@ func (q *queue) Closed() bool {
 	return q.closed
 }
 
-// take removes the first row.
-func (q *queue) take() []any {
-	first := &q.runs[0]
+// pop removes the first row and returns it. The queue must be closed, so no lock is needed.
+func (q *queue) pop() []any {
+	first := &q.groups[0]
 	row := first.rows[0]
-	if first.rows = first.rows[1:]; len(first.rows) == 0 {
-		q.held[first.query]--
-		q.runs = q.runs[1:]
+	first.rows = first.rows[1:]
+	if len(first.rows) == 0 {
+		q.groupCount[first.query]--
+		q.groups = q.groups[1:]
 	}
 	return row
 }
@@ -140,6 +143,7 @@ func insertQueued(ctx context.Context, tx *sql.Tx, queues []*queue) error {
 		}
 		_, err := tx.ExecContext(ctx, query, args...)
 		if postgres.State(err) == postgres.InFailedTransaction {
+			// The transaction was aborted before, so an effect has ignored the error of one of its statements.
 			return failure.Ignored.Explain(err)
 		}
 		if err != nil {
@@ -148,39 +152,44 @@ func insertQueued(ctx context.Context, tx *sql.Tx, queues []*queue) error {
 	}
 }
 
-// nextInsert builds the next statement. It takes as many rows of one query from the fronts of the queues as fit.
+// nextInsert builds the next statement, and removes its rows from the queues. It takes as many rows of one query from the fronts of
+// the queues as fit. It returns no arguments once all queues are empty.
 func nextInsert(queues []*queue) (string, []any) {
 	insert := nextQuery(queues)
 	var values strings.Builder
 	var args []any
 	rows, size := 0, 0
+	hasRoom := func() bool { return rows < insert.maxRows() && size < statementBytes }
 	for _, q := range queues {
-		for len(q.runs) > 0 && q.runs[0].query == insert.query && rows < insert.maxRows() && size < statementBytes {
-			row := q.take()
-			if rows++; rows > 1 {
+		for q.beginsWith(insert.query) && hasRoom() {
+			row := q.pop()
+			if rows > 0 {
 				values.WriteString(", ")
 			}
+			rows++
 			insert.writeRow(&values, len(args))
 			args = append(args, row...)
 			size += bytesOf(row)
 		}
-		if q.held[insert.query] > 0 { // no row of a later queue may come before those
+		// If this queue has further rows of the query, the rows of later queues must not overtake them.
+		if q.groupCount[insert.query] > 0 {
 			break
 		}
 	}
 	return insert.before + " " + values.String() + " " + insert.behind, args
 }
 
-// nextQuery prefers a query whose rows are all at the fronts of their queues, so one statement can take them all.
+// nextQuery chooses the query of the next statement, among those at the fronts of the queues. It prefers a query that has no rows
+// further back, because one statement can then take all its rows. Otherwise it chooses the first.
+//
+// For example, if one queue has the queries B and another has A, B, it chooses A. The two rows of B then share a statement.
 func nextQuery(queues []*queue) (first rowInsert) {
 	for _, q := range queues {
-		if len(q.runs) == 0 || q.runs[0].query == first.query {
+		if len(q.groups) == 0 || q.groups[0].query == first.query {
 			continue
 		}
-		insert := q.runs[0].rowInsert
-		if !slices.ContainsFunc(queues, func(q *queue) bool {
-			return q.held[insert.query] > 1 || q.held[insert.query] == 1 && q.runs[0].query != insert.query
-		}) {
+		insert := q.groups[0].rowInsert
+		if !slices.ContainsFunc(queues, func(other *queue) bool { return other.hasFurtherBack(insert.query) }) {
 			return insert
 		}
 		if first.query == "" {
@@ -190,161 +199,10 @@ func nextQuery(queues []*queue) (first rowInsert) {
 	return first
 }
 
-var errNoRow = errors.New("the query is not insert into ... values ($1, $2, ...), with nothing but its parameters in the row and perhaps \"on conflict\" " +
-	"behind it, or has another number of arguments: use ExecContext")
+func (q *queue) beginsWith(query string) bool { return len(q.groups) > 0 && q.groups[0].query == query }
 
-// These patterns match the text allowed around a row. They accept quoted names, and the leading comment of generated queries.
-var (
-	beforeRow = regexp.MustCompile(`(?is)^(\s*--[^\n]*\n)*\s*insert\s+into\s+("[^"]*"|[\w.])+(\s+as\s+("[^"]*"|\w+))?\s*(\(("[^"]*"|[^"'()$;])*\))?\s*` +
-		`(overriding\s+(system|user)\s+value\s*)?\bvalues\s*\(\s*$`)
-	behindRow = regexp.MustCompile(`(?is)^\s*\)\s*(on\s+conflict\b[^$;]*)?;?\s*$`)
-	subquery  = regexp.MustCompile(`(?i)\bselect\b`)
-)
-
-// rowInsert is an insert of one row, to which more rows can be added.
-type rowInsert struct {
-	query          string
-	before, behind string // the text around the row
-	columns        int
-}
-
-// newRow copies the arguments, because the caller may change them before the insert.
-func newRow(query string, args []any) (insert rowInsert, row []any, err error) {
-	if insert, err = rowInsertOf(query, len(args)); err != nil {
-		return rowInsert{}, nil, err
-	}
-	row = make([]any, len(args))
-	for n, arg := range args {
-		if row[n], err = plain(arg); err != nil {
-			return rowInsert{}, nil, fmt.Errorf("$%d: %w", n+1, err)
-		}
-	}
-	return insert, row, nil
-}
-
-// recentInserts keeps split queries by their hash, because splitting costs more than all the rest of queueing a row. A query replaces
-// the one at the same index, so generated queries cannot grow the cache.
-var (
-	recentInserts [256]atomic.Pointer[rowInsert]
-	recentSeed    = maphash.MakeSeed()
-)
-
-func rowInsertOf(query string, columns int) (rowInsert, error) {
-	place := &recentInserts[maphash.String(recentSeed, query)%uint64(len(recentInserts))]
-	if known := place.Load(); known != nil && known.query == query && known.columns == columns {
-		return *known, nil
-	}
-	insert, err := newRowInsert(query, columns)
-	if err == nil {
-		place.Store(&insert)
-	}
-	return insert, err
-}
-
-// newRowInsert splits a query around its row. It refuses a query whose other parts could depend on the row.
-func newRowInsert(query string, columns int) (rowInsert, error) {
-	before, rest := "", query
-	for n := range columns {
-		text, behind, found := strings.Cut(rest, "$"+strconv.Itoa(n+1))
-		switch {
-		case !found, n > 0 && strings.TrimSpace(text) != ",":
-			return rowInsert{}, errNoRow
-		case n == 0:
-			before = text
-		}
-		rest = behind
-	}
-	if columns > maxParameters || !beforeRow.MatchString(before) || !behindRow.MatchString(rest) || subquery.MatchString(rest) {
-		return rowInsert{}, errNoRow
-	}
-	return rowInsert{
-		query: query, columns: columns,
-		before: before[:strings.LastIndex(before, "(")], behind: strings.TrimRight(rest[strings.Index(rest, ")")+1:], "; \n\t\r"),
-	}, nil
-}
-
-func (i rowInsert) maxRows() int { return min(maxRows, maxParameters/max(i.columns, 1)) }
-
-// writeRow writes the placeholders of one row, numbered from others+1.
-func (i rowInsert) writeRow(to *strings.Builder, others int) {
-	separator := "($"
-	for n := range i.columns {
-		to.WriteString(separator)
-		to.WriteString(strconv.Itoa(others + n + 1))
-		separator = ", $"
-	}
-	to.WriteString(")")
-}
-
-// plain copies an argument into a type without methods that a driver might call. A batch inserts its rows on another goroutine,
-// where the handler's code must not run. So plain calls a Value method right away.
-func plain(arg any) (any, error) {
-	switch v := arg.(type) {
-	case json.RawMessage: // some modes of pgx need this type
-		return json.RawMessage(bytes.Clone(v)), nil
-	case pgtype.DateValuer, pgtype.TimestampValuer: // refused, because pgx encodes them differently from their Value
-	case driver.Valuer:
-		if p := reflect.ValueOf(v); p.Kind() == reflect.Pointer && p.IsNil() && p.Type().Elem().Implements(reflect.TypeFor[driver.Valuer]()) {
-			return nil, nil // database/sql does the same
-		}
-		value, err := v.Value()
-		if err != nil {
-			return nil, err
-		}
-		if value, ok := basic(reflect.ValueOf(value)); ok {
-			return value, nil
-		}
-	default:
-		if value, ok := basic(reflect.ValueOf(arg)); ok {
-			return value, nil
-		}
-	}
-	return nil, fmt.Errorf("a %T cannot be queued: convert it to a text, number, time or bytes without methods of its own, or use ExecContext", arg)
-}
-
-func basic(v reflect.Value) (value any, ok bool) {
-	if v.Kind() == reflect.Pointer {
-		if v.IsNil() {
-			return nil, true
-		}
-		if v.Type() != reflect.TypeFor[*time.Time]() && v.Type().NumMethod() > 0 {
-			return nil, false
-		}
-		v = v.Elem()
-	}
-	if !v.IsValid() {
-		return nil, true
-	}
-	if at, ok := v.Interface().(time.Time); ok {
-		return at, true
-	}
-	if v.Type().NumMethod() > 0 {
-		return nil, false
-	}
-	switch v.Kind() {
-	case reflect.Bool, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
-		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Float32, reflect.Float64:
-		return v.Interface(), true
-	case reflect.String:
-		return v.String(), true
-	case reflect.Slice:
-		if v.Type().Elem() == reflect.TypeFor[byte]() {
-			return bytes.Clone(v.Bytes()), true
-		}
-	}
-	return nil, false
-}
-
-func bytesOf(row []any) (n int) {
-	for _, arg := range row {
-		switch v := arg.(type) {
-		case []byte:
-			n += len(v)
-		case json.RawMessage:
-			n += len(v)
-		case string:
-			n += len(v)
-		}
-	}
-	return n
+// hasFurtherBack reports whether the queue has a row of the query behind a row of another query.
+func (q *queue) hasFurtherBack(query string) bool {
+	groups := q.groupCount[query]
+	return groups > 1 || groups == 1 && !q.beginsWith(query)
 }

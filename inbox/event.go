@@ -2,8 +2,6 @@ package inbox
 
 import (
 	"crypto/sha256"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -44,11 +42,18 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
-	skip  *roster.Presumed // nil unless its row may be inserted as a skip
-	use   slots.Use        // of its transaction, unless it is replayed
-	due   time.Duration    // how long its effect could take before it waited for a batch
-	ascii bool             // headers and error texts are stored in ASCII, because the database's encoding has refused them
-	again bool             // it is stored to be handled again
+	// The Store sets the remaining fields on its own copy of the event.
+
+	// presumedSkip is set if the consumer probably has no route for the event. Its row may then be inserted as a skip at once.
+	presumedSkip *roster.Presumed
+	// slotUse says from which share of the pool's slots the transaction gets its slot. A replayed event always counts as a retry.
+	slotUse slots.Use
+	// budget is set if the event has left a Batch for a transaction of its own. It is the effect's budget before that detour.
+	budget time.Duration
+	// ascii makes the Store write headers and error texts in ASCII. It is set after the database's encoding has refused them.
+	ascii bool
+	// handledAgain is set if the event has taken effect before, and a refill now stores it for a second run.
+	handledAgain bool
 }
 
 // Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.
@@ -85,14 +90,19 @@ func ValidateConsumer(name string) error {
 	return nil
 }
 
-// idRefused reports whether err can mean that the database's encoding lacks a character of the id.
+// idRefused reports whether err can mean that the database's encoding lacks a character of the event's id. That is impossible for a
+// replayed event, whose id is stored already, and for an id in ASCII.
 func (e Event) idRefused(err error) bool {
-	return !e.Replayed && postgres.Class(err) == postgres.DataClass && postgres.Unencodable(err) && !postgres.IsASCII(e.ID)
+	if e.Replayed {
+		return false
+	}
+	characterRefused := postgres.Class(err) == postgres.DataClass && postgres.Unencodable(err)
+	return characterRefused && !postgres.IsASCII(e.ID)
 }
 
 func (e Event) attempts() int { return max(e.Attempts, 1) }
 
-// coordinates are the columns topic, kafka_partition, kafka_offset and record_time.
+// coordinates returns the values of the columns topic, kafka_partition, kafka_offset and record_time, in that order.
 func (e Event) coordinates() []any {
 	if !e.HasDelivery {
 		return []any{e.Delivery.Topic, nil, nil, nullTime(e.Delivery.Timestamp)}
@@ -100,7 +110,7 @@ func (e Event) coordinates() []any {
 	return []any{e.Delivery.Topic, e.Delivery.Partition, e.Delivery.Offset, nullTime(e.Delivery.Timestamp)}
 }
 
-// columns are the coordinates, payload_hash, record_key, payload and headers.
+// columns returns the values that store the whole event: its coordinates, and then payload_hash, record_key, payload and headers.
 func (e Event) columns() ([]any, error) {
 	headers, err := e.storedHeaders()
 	if err != nil {
@@ -110,20 +120,21 @@ func (e Event) columns() ([]any, error) {
 	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
 }
 
-// storedHeaders is the column headers.
+// storedHeaders returns the value of the column headers. event_headers.go describes the format.
 func (e Event) storedHeaders() ([]byte, error) {
 	plain := postgres.IsText
 	if e.ascii {
 		plain = postgres.IsASCII
 	}
-	headers, err := encodeHeadersWith(e.Headers, plain, e.again)
+	headers, err := encodeHeadersWith(e.Headers, plain, e.handledAgain)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: encode headers: %w", err)
 	}
 	return headers, nil
 }
 
-// keyHash names the key that the event blocks while it is parked. It is nil without a record key.
+// keyHash returns the hash of the key that the event blocks while it is parked. An event without a record key blocks nothing, so
+// its hash is nil.
 func (e Event) keyHash() []byte {
 	if e.Delivery.Key == nil {
 		return nil
@@ -131,10 +142,13 @@ func (e Event) keyHash() []byte {
 	return e.waitHash()
 }
 
-// waitHash names the key that the event waits for.
+// waitHash returns the hash of the key that must be free before the event can run. Unlike keyHash, it is never nil: an event
+// without a record key waits for a placeholder key, which only a refill blocks.
 func (e Event) waitHash() []byte { return columns.WaitHash(e.Delivery.Key) }
 
-// present distinguishes an empty value from NULL. lib/pq reads both as nil if bytea_output is escape.
+// present returns a bytea value that was read from the database, as nil only if it was NULL. The difference matters, because a nil
+// payload is a tombstone. lib/pq reads an empty value as nil too if bytea_output is escape, so the statement must say whether the
+// value is null.
 func present(value []byte, null bool) []byte {
 	if value == nil && !null {
 		return []byte{}
@@ -148,88 +162,6 @@ func nullTime(t time.Time) any {
 		return nil
 	}
 	return t
-}
-
-// Header names that JSON cannot carry are stored as this prefix and their bytes in base64.
-const binaryNamePrefix = "base64:"
-
-// againName marks the stored headers of an event that is handled again. It is no header: a header of that name is stored in base64.
-// A consumer does not read the column handled_before instead, because it must also work on tables that lack that column.
-const againName = "millrace_handled_again"
-
-type binaryValue struct {
-	Base64 *[]byte `json:"base64"`
-}
-
-// encodeHeaders returns JSON that PostgreSQL can store as jsonb. decodeHeaders restores exactly the same bytes.
-func encodeHeaders(headers map[string]string) ([]byte, error) {
-	return encodeHeadersWith(headers, postgres.IsText, false)
-}
-
-// encodeHeadersWith uses base64 for each name and value that is not plain.
-func encodeHeadersWith(headers map[string]string, plain func(string) bool, again bool) ([]byte, error) {
-	object := make(map[string]any, len(headers))
-	if again {
-		object[againName] = "true"
-	}
-	for name, value := range headers {
-		if !plain(name) || strings.HasPrefix(name, binaryNamePrefix) || name == againName {
-			name = binaryNamePrefix + base64.StdEncoding.EncodeToString([]byte(name))
-		}
-		if plain(value) {
-			object[name] = value
-			continue
-		}
-		b := []byte(value)
-		object[name] = binaryValue{Base64: &b}
-	}
-	return json.Marshal(object)
-}
-
-func decodeHeaders(stored []byte) (map[string]string, error) {
-	headers, _, err := decodeMarkedHeaders(stored)
-	return headers, err
-}
-
-// decodeMarkedHeaders also reports whether the event is handled again.
-func decodeMarkedHeaders(stored []byte) (headers map[string]string, again bool, err error) {
-	var object map[string]json.RawMessage
-	if err := json.Unmarshal(stored, &object); err != nil {
-		return nil, false, fmt.Errorf("decode headers: %w", err)
-	}
-	_, again = object[againName]
-	delete(object, againName)
-	headers = make(map[string]string, len(object))
-	for name, raw := range object {
-		if encoded, ok := strings.CutPrefix(name, binaryNamePrefix); ok {
-			b, err := base64.StdEncoding.DecodeString(encoded)
-			if err != nil {
-				return nil, false, fmt.Errorf("decode header name: %w", err)
-			}
-			name = string(b)
-		}
-		value, err := decodeHeader(raw)
-		if err != nil {
-			return nil, false, fmt.Errorf("decode header %q: %w", name, err)
-		}
-		headers[name] = value
-	}
-	return headers, again, nil
-}
-
-func decodeHeader(raw json.RawMessage) (string, error) {
-	var value *string
-	if err := json.Unmarshal(raw, &value); err == nil && value != nil {
-		return *value, nil
-	}
-	var binary binaryValue
-	if err := json.Unmarshal(raw, &binary); err != nil {
-		return "", err
-	}
-	if binary.Base64 == nil {
-		return "", errors.New(`neither text nor {"base64": ...}`)
-	}
-	return string(*binary.Base64), nil
 }
 
 func beyondASCII(r rune) bool { return r > unicode.MaxASCII }

@@ -1,5 +1,9 @@
 package inbox
 
+// This file handles a slice: several events that one effect gets in one call. It borrows the transaction of a Batch (sharedTx), so
+// each event is a member. Unlike in a Batch, all members succeed or fail together. once_all_parked.go adds what a slice of parked
+// events needs.
+
 import (
 	"context"
 	"database/sql"
@@ -31,26 +35,29 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 		return nil, nil
 	}
 	limits.setDefaults()
-	due := limits.handlerTime(ctx)
+	budget := limits.budgetLeft(ctx)
 	if limits.IdleTimeout == 0 {
-		limits.IdleTimeout = due + idleMargin
+		limits.IdleTimeout = budget + idleMargin
 	}
-	members, room := make([]*member, len(events)), make([]member, len(events))
+	members := make([]*member, len(events))
+	storage := make([]member, len(events)) // one allocation for all members
 	for i, e := range events {
-		room[i] = member{ctx: ctx, event: e, due: due}
-		members[i] = &room[i]
+		storage[i] = member{ctx: ctx, event: e, budget: budget}
+		members[i] = &storage[i]
 	}
+	// The transaction must outlive ctx to commit during a shutdown. Until the events are taken, ctx still cancels it, so a shutdown
+	// never waits for a connection or a lock.
 	t := &sharedTx{effectTx: effectTx{store: s, limits: limits}}
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer t.end()
-	detach := context.AfterFunc(ctx, t.cancel) // until the events are taken, as in Once
+	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
 	if err := t.begin(&events[0], admission.Terms{}); err != nil {
 		return nil, err
 	}
 	take := t.take
 	if events[0].Replayed {
-		take = t.takeWaiting
+		take = t.takeClaimed
 	}
 	taken, err := take(members)
 	if err != nil {
@@ -59,7 +66,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	if !detach() {
 		return nil, infrastructure("take events", context.Cause(ctx))
 	}
-	outcomes, fresh := sortOut(members, taken)
+	outcomes, fresh := outcomesOf(members, taken)
 	if slices.Contains(outcomes, Blocked) {
 		return outcomes, infrastructure("take events", ErrBlocked)
 	}
@@ -71,6 +78,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	return outcomes, nil
 }
 
+// validateAll checks that the events can share the transaction of OnceAll.
 func validateAll(events []Event) error {
 	ids := make(map[string]bool, len(events))
 	for _, e := range events {
@@ -78,8 +86,12 @@ func validateAll(events []Event) error {
 			return err
 		}
 		first := &events[0]
-		unlike := e.Consumer != first.Consumer || e.Replayed != first.Replayed || e.Replayed && e.Delivery.Topic != first.Delivery.Topic
-		if ids[e.ID] || unlike || e.Returned != (Returned{}) {
+		otherConsumer := e.Consumer != first.Consumer
+		otherSource := e.Replayed != first.Replayed
+		otherTopic := e.Replayed && e.Delivery.Topic != first.Delivery.Topic // the keys of replayed events are released for one topic
+		repeated := ids[e.ID]
+		returned := e.Returned != (Returned{})
+		if repeated || otherConsumer || otherSource || otherTopic || returned {
 			return fmt.Errorf("%w: event %q is repeated, returned, or not of the same consumer and source as the first: pass it to Once", event.ErrInvalid, e.ID)
 		}
 		ids[e.ID] = true
@@ -87,13 +99,16 @@ func validateAll(events []Event) error {
 	return nil
 }
 
-// sortOut returns the outcome that each member has if the transaction commits, and the indexes of the taken members.
-func sortOut(members, taken []*member) (outcomes []Outcome, fresh []int) {
+// outcomesOf returns the outcome that each member has if the transaction commits. fresh has the indexes of the taken members. The
+// list taken must have the same order as members.
+func outcomesOf(members, taken []*member) (outcomes []Outcome, fresh []int) {
 	outcomes, fresh = make([]Outcome, len(members)), make([]int, 0, len(taken))
 	for i, m := range members {
+		next := len(fresh) // the index of the first taken member that the loop has not met yet
 		switch {
-		case len(fresh) < len(taken) && m == taken[len(fresh)]:
-			outcomes[i], fresh = Applied, append(fresh, i)
+		case next < len(taken) && m == taken[next]:
+			outcomes[i] = Applied
+			fresh = append(fresh, i)
 		case m.outcome == Duplicate:
 			outcomes[i] = Duplicate
 		default:
@@ -103,31 +118,28 @@ func sortOut(members, taken []*member) (outcomes []Outcome, fresh []int) {
 	return outcomes, fresh
 }
 
-// applyAll runs the one effect of the taken members, and commits.
+// applyAll runs the one effect for all taken members, and commits. Without a taken member, it commits only the records of the
+// duplicates.
 func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx *sql.Tx) error) (err error) {
 	if len(taken) > 0 {
-		first := taken[0]
-		run := t.newRun(first.ctx, &first.event, first.due)
+		first := taken[0] // sharedTx expects each effect to belong to one member, so the first stands for the slice
+		run := t.newRun(first.ctx, &first.event, first.budget)
 		defer run.done()
-		_, err = t.returned(run, guard.Contained(func() error { return effect(&run.watch, t.tx) }))
-		t.queues, first.later = []*queue{&run.later}, &run.later
+		result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
+		_, err = t.afterEffect(run, result)
+		t.queues = []*queue{&run.queuedRows}
+		first.queuedRows = &run.queuedRows
 		for _, m := range taken {
 			m.wrote = true
 			if err == nil {
 				m.outcome = Applied
 			}
 		}
-		// After the statement ROLLBACK there is no culprit, because the writes of any event may have committed by themselves.
+		// The effect has called Commit or Rollback. If it has run ROLLBACK as a statement instead, no member is named as the culprit.
+		// The writes for any event may then have committed by themselves, so abandon gives up all events.
 		if postgres.Done(t.tx) {
 			t.culprit = first
 		}
 	}
-	t.held.Release()
-	if err == nil {
-		err = t.commit(taken)
-	}
-	if err != nil && (!t.committing || t.unsafe) {
-		return t.abandon(taken, err)
-	}
-	return err
+	return t.commitOrAbandon(taken, err)
 }

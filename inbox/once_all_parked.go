@@ -1,5 +1,8 @@
 package inbox
 
+// This file has the steps of OnceAll for a slice of replayed events. Their rows exist already, so the transaction updates them to
+// done. Further events may wait behind them, so it also releases their keys. once_parked.go does the same for a single event.
+
 import (
 	"context"
 	"database/sql"
@@ -26,31 +29,35 @@ var (
 // sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
 const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
 
-// releaseSettingsSQL also undoes an effect's SET LOCAL ROLE, and the short lock limit of a slice.
+// releaseSettingsSQL prepares a slice's transaction for the release of its keys. It restores the role, because the effect may have
+// run SET LOCAL ROLE. It also restores the normal lock limit, because the effect had a very short one.
 const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true), {{by_index}}"
 
-// takenKeys are the keys whose waiting events a transaction of OnceAll has taken. Their next events are released when it commits.
+// takenKeys are the keys of the replayed events that a transaction of OnceAll has taken. The transaction must release them.
 type takenKeys struct {
 	consumer, topic string
 	hashes          pq.ByteaArray
-	headless        bool   // it has taken the parked event of each key
-	role            string // the database role to release them with
-	stale           bool   // the transaction keeps its first snapshot
+
+	noneParked    bool   // the slice includes the parked event of each key, so the release need not search for one
+	role          string // the session's role before the effect ran
+	fixedSnapshot bool   // the isolation level is above read committed, so the transaction does not see later commits
 }
 
-// takeWaiting changes the rows of claimed events to done. It returns the members whose claims still held.
-func (t *sharedTx) takeWaiting(members []*member) ([]*member, error) {
+// takeClaimed changes the rows of replayed events to done, and notes their keys in t.keys. It returns the members that it has
+// taken. A member is missing if its event has been finished or claimed again meanwhile.
+func (t *sharedTx) takeClaimed(members []*member) ([]*member, error) {
 	first := &members[0].event
 	ids, claims := make(pq.StringArray, len(members)), make(pq.Int64Array, len(members))
 	for i, m := range members {
 		ids[i], claims[i] = m.event.ID, m.event.Claim
 	}
 	keys := &takenKeys{consumer: first.Consumer, topic: first.Delivery.Topic}
-	var idList, hashList []byte
+	takeLock := min(t.limits.LockTimeout, batchLockTimeout)
+	effectLockMS := min(batchTime.Milliseconds(), t.limits.effectLockMS(members[0].budget))
+	var idList, hashList []byte // JSON arrays
 	err := t.tx.QueryRowContext(t.ctx, t.store.query(sliceTakeSQL),
-		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(min(t.limits.LockTimeout, batchLockTimeout)),
-		first.Consumer, ids, claims, min(batchTime.Milliseconds(), t.limits.effectLock(members[0].due))).
-		Scan(&idList, &hashList, &keys.headless, &t.xid, &keys.role, &keys.stale, new(string))
+		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(takeLock), first.Consumer, ids, claims, effectLockMS).
+		Scan(&idList, &hashList, &keys.noneParked, &t.xid, &keys.role, &keys.fixedSnapshot, new(string))
 	if err != nil {
 		return nil, err
 	}
@@ -65,23 +72,28 @@ func (t *sharedTx) takeWaiting(members []*member) ([]*member, error) {
 	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return !slices.Contains(taken, m.event.ID) }), nil
 }
 
-// releasesLater reports whether the keys need a transaction of their own: see soleTx.releaseAfterwards.
-func (t *sharedTx) releasesLater() bool { return t.keys.stale || t.unsafe }
+// hasKeys reports whether the transaction has keys to release.
+func (t *sharedTx) hasKeys() bool { return t.keys != nil && len(t.keys.hashes) > 0 }
+
+// releasesLater reports whether the keys must be released in a second transaction. With a fixed snapshot, the first would miss a
+// follower that was stored after its start. And if the effect has ended the first transaction, nothing more can run in it.
+func (t *sharedTx) releasesLater() bool { return t.keys.fixedSnapshot || t.leaked }
 
 // releaseTaken makes the next event of each taken key due, as the last step before the commit.
 func (t *sharedTx) releaseTaken() error {
-	if t.keys == nil || len(t.keys.hashes) == 0 || t.releasesLater() {
+	if !t.hasKeys() || t.releasesLater() {
 		return nil
 	}
 	if _, err := t.tx.ExecContext(t.ctx, t.store.query(releaseSettingsSQL), t.keys.role, postgres.Milliseconds(t.limits.LockTimeout)); err != nil {
 		return err
 	}
-	return t.store.releaseKeys(t.ctx, t.tx, t.keys, t.keys.headless)
+	return t.store.releaseKeys(t.ctx, t.tx, t.keys, t.keys.noneParked)
 }
 
-// releaseTakenAfterwards releases the keys that the transaction could not. If it fails, a Subscriber's sweep finds them.
+// releaseTakenAfterwards releases the keys in a second transaction, if releaseTaken has left them. A failure is only logged,
+// because a Subscriber's next sweep releases the keys too.
 func (t *sharedTx) releaseTakenAfterwards() {
-	if t.keys == nil || len(t.keys.hashes) == 0 || !t.releasesLater() {
+	if !t.hasKeys() || !t.releasesLater() {
 		return
 	}
 	t.endTx()
@@ -94,11 +106,13 @@ func (t *sharedTx) releaseTakenAfterwards() {
 	}
 }
 
-func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, headless bool) error {
+// releaseKeys does what Store.releaseNext does, for several keys. It locks them in a statement of its own, because only the next
+// statement sees the followers whose transactions the locks have waited for.
+func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, noneParked bool) error {
 	locked, err := postgres.Collect(ctx, tx, func(hash *[]byte) []any { return []any{hash} }, s.query(lockKeysSQL), keys.consumer, keys.topic, keys.hashes)
 	if err != nil || len(locked) == 0 {
 		return err
 	}
-	_, err = tx.ExecContext(ctx, s.query(releaseKeysSQL), keys.consumer, keys.topic, pq.ByteaArray(locked), headless)
+	_, err = tx.ExecContext(ctx, s.query(releaseKeysSQL), keys.consumer, keys.topic, pq.ByteaArray(locked), noneParked)
 	return err
 }

@@ -1,5 +1,8 @@
 package inbox
 
+// Every new event runs the same INSERT, so planning it each time would be wasted work. This file lets each database session keep
+// the plan, also on pools whose driver keeps no prepared statements.
+
 import (
 	"context"
 	"crypto/sha256"
@@ -23,16 +26,19 @@ import (
 // with every driver and pooler.
 type prepared struct{ prepare, execute string }
 
-// newPrepared needs a statement that casts each parameter to its type.
+// newPrepared returns the commands for a statement. The statement must cast each parameter, as in $1::text, because the PREPARE
+// lists no types.
 func newPrepared(statement string) prepared {
 	sum := sha256.Sum256([]byte(statement))
 	name := "millrace_" + hex.EncodeToString(sum[:16])
 	return prepared{prepare: "prepare " + name + " as " + statement + ";", execute: "execute " + name}
 }
 
-// begin executes the statement, in a transaction at level that has written nothing. If the session lacks the
-// statement, begin restarts the transaction and prepares it. The driver does not notice the restart. ROLLBACK AND CHAIN would not
-// work here, because it would use the session's default isolation.
+// begin executes the statement as the first one of tx, whose isolation is level.
+//
+// If the session has not prepared the statement yet, EXECUTE fails and aborts the transaction. begin then sends ROLLBACK, BEGIN,
+// PREPARE and EXECUTE as one text. Nothing is lost, because the transaction has written nothing, and the driver does not notice the
+// restart. ROLLBACK AND CHAIN would not work here, because it would use the session's default isolation.
 func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, args ...any) (sql.Result, error) {
 	literals := make([]string, len(args))
 	for n, arg := range args {
@@ -45,7 +51,8 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, args .
 	result, err := tx.ExecContext(ctx, execute)
 	if postgres.State(err) == postgres.UndefinedStatement {
 		begin := level.begin()
-		if errors.As(err, new(*pq.Error)) { // lib/pq asks for READ WRITE; other drivers use the session's default
+		// Begin as the driver did: lib/pq asks for READ WRITE, and other drivers use the session's default.
+		if errors.As(err, new(*pq.Error)) {
 			begin += " read write"
 		}
 		result, err = tx.ExecContext(ctx, "rollback; "+begin+";"+p.prepare+execute)
@@ -53,9 +60,11 @@ func (p prepared) begin(ctx context.Context, tx *sql.Tx, level Isolation, args .
 	return result, err
 }
 
-// literal quotes numbers and bytes too. The server reads a quoted constant directly as the parameter's type, but has to plan and run
-// a cast or a call of decode. An escape string (E'...') means the same whatever standard_conforming_strings is ("Lexical Structure"
-// in the manual).
+// literal returns arg as an SQL constant, for the argument list of EXECUTE.
+//
+// Even numbers and bytes become quoted strings, such as '42'. The server reads a quoted constant directly as the parameter's type,
+// but it would have to plan and run a cast or a call of decode. Bytes use an escape string (E'...'), which means the same whatever
+// standard_conforming_strings is ("Lexical Structure" in PostgreSQL's manual).
 func literal(arg any) (string, error) {
 	switch v := arg.(type) {
 	case nil:
@@ -64,7 +73,8 @@ func literal(arg any) (string, error) {
 		if !postgres.IsText(v) {
 			return "", fmt.Errorf("%q is not valid UTF-8 without NUL", v)
 		}
-		if strings.ContainsFunc(v, beyondASCII) { // where client_encoding is GBK, say, a backslash may be half of a character
+		// Quoting is safe only for ASCII. In a client_encoding such as GBK, a backslash can be the second byte of a character.
+		if strings.ContainsFunc(v, beyondASCII) {
 			return "convert_from(decode('" + hex.EncodeToString([]byte(v)) + "', 'hex'), 'UTF8')", nil
 		}
 		return pq.QuoteLiteral(v), nil

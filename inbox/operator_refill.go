@@ -103,7 +103,7 @@ func (r *refilling) all(ctx context.Context) (added int, err error) {
 	}
 	for repeats := 0; ; repeats++ { // a consumer that handles one of the keys takes its locks in another order
 		err = shortTx.Run(ctx, r.db, func(tx *sql.Tx) error { return r.run(ctx, tx) })
-		if err == nil || !failure.LostRace(err) || repeats == maxRepeats || !pauseBefore(ctx, repeats) {
+		if err == nil || !failure.LostRace(err) || repeats == maxRepeats || !pauseBeforeRepeat(ctx, repeats) {
 			break
 		}
 	}
@@ -185,7 +185,7 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 func (r *refilling) rows() ([]refillRow, error) {
 	rows := make([]refillRow, len(r.events))
 	for i, e := range r.events {
-		e.Consumer, e.again = r.consumer, r.handled != nil
+		e.Consumer, e.handledAgain = r.consumer, r.handled != nil
 		headers, err := e.storedHeaders()
 		if err := errors.Join(err, e.Validate()); err != nil {
 			return nil, err

@@ -30,11 +30,12 @@ var (
 // error of record.
 func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx context.Context, tx *sql.Tx, deaths int) error) (Outcome, error) {
 	return s.settle(ctx, e, "bury", func(tx *sql.Tx, e Event) (Outcome, error) {
-		deaths, released, err := s.bury(ctx, tx, e, d)
+		deaths, key, err := s.bury(ctx, tx, e, d)
+		nothingToBury := errors.Is(err, sql.ErrNoRows)
 		switch {
-		case errors.Is(err, sql.ErrNoRows) && e.Replayed:
+		case nothingToBury && e.Replayed: // the event has been finished or claimed again meanwhile
 			return Duplicate, nil
-		case errors.Is(err, sql.ErrNoRows):
+		case nothingToBury: // the event has a row from another delivery
 			_, err = s.recordDuplicate(ctx, tx, e)
 			return Duplicate, err
 		case err != nil:
@@ -45,28 +46,31 @@ func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx cont
 				return 0, fmt.Errorf("inbox: bury: %w", err)
 			}
 		}
-		if err := s.releaseFollower(ctx, tx, released); err != nil {
+		if err := s.releaseFollower(ctx, tx, key); err != nil {
 			return 0, infrastructure("release followers", err)
 		}
 		return Applied, nil
 	})
 }
 
-// bury returns sql.ErrNoRows when there is nothing to bury.
-func (s *Store) bury(ctx context.Context, tx *sql.Tx, e Event, d Death) (deaths int, released recordKey, err error) {
+// bury writes the dead letter's row, and returns how often the event has died by now. It returns sql.ErrNoRows if another delivery
+// has dealt with the event. key is the key that the event has blocked until now, and is set only for a parked event.
+func (s *Store) bury(ctx context.Context, tx *sql.Tx, e Event, d Death) (deaths int, key recordKey, err error) {
 	args := append(settleArgs(e), e.attempts())
 	args = append(args, d.columns(e.ascii)...)
-	if e.Replayed {
-		released.consumer = e.Consumer
-		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, e.Claim)...).Scan(&deaths, &released.topic, &released.hash)
-		return deaths, released, err
+	if e.Replayed { // the event has a parked row, which becomes dead
+		key.consumer = e.Consumer
+		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, e.Claim)...).Scan(&deaths, &key.topic, &key.hash)
+		return deaths, key, err
 	}
 	columns, err := e.columns()
 	if err != nil {
 		return 0, recordKey{}, err
 	}
 	err = tx.QueryRowContext(ctx, s.query(burySQL), append(args, columns...)...).Scan(&deaths)
-	if errors.Is(err, sql.ErrNoRows) && e.Returned.Own { // a dead letter blocks no key, so there is none to release
+	if errors.Is(err, sql.ErrNoRows) && e.Returned.Own {
+		// This consumer's own dead letter was put back on its topic, and has failed again. With a null claim, the statement counts
+		// another death in the dead row. A dead letter blocks no key, so there is none to release.
 		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, nil)...).Scan(&deaths, new(string), new([]byte))
 	}
 	return deaths, recordKey{}, err

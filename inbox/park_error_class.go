@@ -30,7 +30,8 @@ type Death struct {
 	Stack      string
 }
 
-// counted returns the attempts that parking adds to the event's row.
+// counted returns the number of attempts that parking adds to the event's row. If the handler has asked to wait (event.RetryAfter),
+// its last attempt was no failure, and does not count.
 func (d Death) counted(e Event) int {
 	if d.Class == ClassRetryAfter {
 		return e.attempts() - 1
@@ -38,7 +39,8 @@ func (d Death) counted(e Event) int {
 	return e.attempts()
 }
 
-// columns are error_class, first_error, last_error, stack and fingerprint.
+// columns returns the values of the columns error_class, first_error, last_error, stack and fingerprint. With ascii, the texts are
+// stored in ASCII. The fingerprint stays the same either way.
 func (d Death) columns(ascii bool) []any {
 	stored := text
 	if ascii {
@@ -47,7 +49,7 @@ func (d Death) columns(ascii bool) []any {
 	return []any{stored(d.Class), stored(d.FirstError), stored(d.LastError), stored(d.Stack), Fingerprint(text(d.Class), text(d.LastError))}
 }
 
-// asciiText makes a string storable in every encoding.
+// asciiText makes a string storable in every database encoding. It escapes each character beyond ASCII: é becomes \u00e9.
 func asciiText(s string) string {
 	var escaped []byte
 	for _, r := range text(s) {
@@ -60,7 +62,7 @@ func asciiText(s string) string {
 	return string(escaped)
 }
 
-// text makes a string storable.
+// text replaces what PostgreSQL cannot store as text, NUL and invalid UTF-8, with the replacement character.
 func text(s string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 }

@@ -1,5 +1,13 @@
 package inbox
 
+// This file lets the events of a key continue when its parked event is finished. To release a key is to make its first blocked
+// event parked and due. If no event is blocked, the release deletes the key's row in inbox_key, and new events of the key run
+// normally again.
+//
+// Normally the transaction that finishes the parked event also releases the key. If that was missed, for example because a person
+// has deleted the parked row, the key is stranded: it is blocked, but nothing would ever release it. A Subscriber's sweep finds
+// such keys.
+
 import (
 	"context"
 	"database/sql"
@@ -39,13 +47,15 @@ func (s *Store) release(ctx context.Context, tx *sql.Tx, key recordKey) error {
 	return err
 }
 
-// releaseFollower is release for the transaction that has finished the key's parked event.
+// releaseFollower works like release, in the transaction that has finished the key's parked event. That transaction knows that the
+// key has no parked event, which saves a search through the key's events.
 func (s *Store) releaseFollower(ctx context.Context, tx *sql.Tx, key recordKey) error {
 	_, err := s.releaseNext(ctx, tx, key, true)
 	return err
 }
 
-// releaseAs restores the role before releaseFollower, because an effect may have run SET LOCAL ROLE.
+// releaseAs runs releaseFollower after an effect. It first restores the session's role, because the effect may have run SET LOCAL
+// ROLE, and so lost the rights on the inbox.
 func (s *Store) releaseAs(ctx context.Context, tx *sql.Tx, role string, key recordKey) error {
 	if key.hash == nil {
 		return nil
@@ -56,20 +66,24 @@ func (s *Store) releaseAs(ctx context.Context, tx *sql.Tx, role string, key reco
 	return s.releaseFollower(ctx, tx, key)
 }
 
-func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, headless bool) (changed bool, err error) {
+// releaseNext releases the key, and reports whether that has changed anything. noneParked means that the caller knows that the key
+// has no parked event.
+func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, noneParked bool) (changed bool, err error) {
 	if key.hash == nil {
 		return false, nil
 	}
-	// Without a row there is no lock. The key could then be parked and finished anew, and its new row deleted under a follower.
-	if locked, err := postgres.Affected(tx.ExecContext(ctx, s.query(lockKeySQL), key.consumer, key.topic, key.hash)); locked == 0 || err != nil {
+	locked, err := postgres.Affected(tx.ExecContext(ctx, s.query(lockKeySQL), key.consumer, key.topic, key.hash))
+	// If the key has no row, nothing is locked, so stop here. Otherwise other transactions could block the key anew meanwhile, and
+	// release.sql could delete the new row while a follower is being stored behind it.
+	if locked == 0 || err != nil {
 		return false, err
 	}
 	var released, deleted bool
-	err = tx.QueryRowContext(ctx, s.query(releaseSQL), key.consumer, key.topic, key.hash, headless).Scan(&released, &deleted)
+	err = tx.QueryRowContext(ctx, s.query(releaseSQL), key.consumer, key.topic, key.hash, noneParked).Scan(&released, &deleted)
 	return released || deleted, err
 }
 
-// sweep releases keys that are blocked although they have no parked event, and returns their number.
+// sweep releases the stranded keys of a consumer's topic, and returns their number.
 func (s *Store) sweep(ctx context.Context, consumer, topic string) (stranded int, err error) {
 	keys, err := s.stranded(ctx, consumer, topic)
 	if err != nil {
@@ -87,6 +101,7 @@ func (s *Store) sweep(ctx context.Context, consumer, topic string) (stranded int
 	return stranded, nil
 }
 
+// stranded returns up to maxStranded keys that are blocked although they have no parked event.
 func (s *Store) stranded(ctx context.Context, consumer, topic string) ([]recordKey, error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
@@ -96,11 +111,13 @@ func (s *Store) stranded(ctx context.Context, consumer, topic string) ([]recordK
 	}, s.query(strandedSQL), consumer, topic, maxStranded)
 }
 
+// sweepKey releases one key in a transaction of its own. A stranded key may have lost its row, which releaseNext needs for its
+// lock. So sweepKey first creates the row if it is missing.
 func (s *Store) sweepKey(ctx context.Context, key recordKey) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*postgres.SettleTimeout) // two statements may wait for a lock
 	defer cancel()
 	err = postgres.Tx{}.Run(ctx, s.db, func(tx *sql.Tx) (err error) {
-		limit := postgres.Milliseconds(postgres.SettleTimeout)
+		limit := postgres.Milliseconds(postgres.SettleTimeout) // both for idle time and for locks
 		if _, err := tx.ExecContext(ctx, s.query(restoreKeySQL), limit, limit, key.consumer, key.topic, key.hash); err != nil {
 			return err
 		}

@@ -1,5 +1,9 @@
 package inbox
 
+// This file deals with events for whose type this process has no route. During a deploy, another process of the consumer may have
+// one. The event is then left to that process (Leave), and only that process claims it (routedHere). If no process has a route, the
+// event is recorded as a skip, which an operator can refill later or dismiss (DismissSkipped).
+
 import (
 	"context"
 	"database/sql"
@@ -27,7 +31,9 @@ var (
 	dismissSQL string
 )
 
-// attemptedSQL is true for a claimed row that a handler has attempted. The counters cannot tell, because event.RetryAfter uses no attempt.
+// attemptedSQL is the condition that a handler has already attempted the event of a claimed row. Such an event must not become a
+// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a
+// death, and excludes an error that occurred without a route (roster.NoHandler).
 const attemptedSQL = "(i.error_class is not null or i.deaths > 0) and i.stack is distinct from '" + roster.NoHandler + "'"
 
 // The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.
@@ -48,8 +54,9 @@ func (d DeadLetter) Skipped() bool { return d.Skip != "" }
 // and uses no attempt or round. The outcomes and errors are those of Park.
 func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, error) {
 	return s.settle(ctx, e, "leave", func(tx *sql.Tx, e Event) (Outcome, error) {
-		if e.Replayed {
-			n, err := postgres.Affected(tx.ExecContext(ctx, s.query(leaveAgainSQL), append(settleArgs(e), e.Claim, eventType)...))
+		if e.Replayed { // the event is parked already, so only its claim ends
+			args := append(settleArgs(e), e.Claim, eventType)
+			n, err := postgres.Affected(tx.ExecContext(ctx, s.query(leaveAgainSQL), args...))
 			switch {
 			case err != nil:
 				return 0, infrastructure("leave", err)
@@ -58,6 +65,7 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 			}
 			return Parked, nil
 		}
+		// Park the event as if it had failed. leave.sql then removes the attempt from its row, and notes its type.
 		outcome, err := s.park(ctx, tx, e, Death{}, 0, Block)
 		if err != nil || outcome == Duplicate {
 			return outcome, err
@@ -69,16 +77,18 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 	})
 }
 
-// routedHere returns the condition for the events that a process with these routes claims, and its arguments from $10 on.
+// routedHere returns the SQL condition that keeps a process from claiming an event whose type or format only another process knows.
+// own lists the routes of this process. The arguments are the condition's parameters $10 and $11.
 func routedHere(own roster.Entry) (condition string, arguments []any, err error) {
-	if own.Others {
+	if own.Others { // this process accepts events of every type
 		if len(own.Formats) == 0 {
 			return "true", nil, nil
 		}
-		own.Types = nil
+		own.Types = nil // null stands for all types, so only the formats are checked
 	}
 	formats, err := json.Marshal(own.Formats)
-	return strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1), []any{pq.Array(own.Types), string(formats)}, err
+	condition = strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1)
+	return condition, []any{pq.Array(own.Types), string(formats)}, err
 }
 
 // Skips selects a consumer's skipped events.
@@ -110,6 +120,7 @@ func (s *Store) DismissSkipped(ctx context.Context, skips Skips, by By, dryRun b
 		err = errors.Join(err, by.Validate())
 	}
 	if err == nil {
+		// The statement may take long, so it has no time limit. Attend ends it only if the database stops answering.
 		events, err = postgres.Attend(ctx, func(ctx context.Context) (n int, err error) {
 			err = postgres.QueryRow(ctx, s.db, s.query(dismissSQL), skips.Consumer, skips.Topic, skips.Type, dryRun, skips.Expect, by.Actor, by.Reason).Scan(&n)
 			return n, err

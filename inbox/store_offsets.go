@@ -1,5 +1,8 @@
 package inbox
 
+// This file stores a consumer's Kafka offsets in the table inbox_offset. A restore of the database takes these offsets back
+// together with the effects, so package kafka can tell which records it must read again.
+
 import (
 	"context"
 	_ "embed"
@@ -46,8 +49,11 @@ func (s *Store) SaveOffsets(ctx context.Context, consumer, topic, topicID string
 	return s.writeOffsets(ctx, offsetsSaveSQL, consumer, topic, topicID, offsets)
 }
 
-// OffsetTable is for package kafka, which notices a restored database through it. It returns nil unless store is s itself: a type
-// that embeds a Store expects calls of its own LoadOffsets and SaveOffsets.
+// OffsetTable is for package kafka, which uses the table to notice a restored database. store is the offset store that kafka was
+// given.
+//
+// OffsetTable returns nil unless store is s itself. A user's type that embeds a Store inherits this method, but may have its own
+// LoadOffsets and SaveOffsets. Direct access to the table would bypass them.
 func (s *Store) OffsetTable(store any) offsets.Table {
 	if store != any(s) {
 		return nil
@@ -55,6 +61,7 @@ func (s *Store) OffsetTable(store any) offsets.Table {
 	return tables.New(s.db, s.schema)
 }
 
+// writeOffsets runs offsets_begin.sql or offsets_save.sql. Both take the offsets as a JSON object, such as {"0": 42, "1": 17}.
 func (s *Store) writeOffsets(ctx context.Context, statement, consumer, topic, topicID string, offsets map[int32]int64) error {
 	if len(offsets) == 0 {
 		return nil

@@ -24,7 +24,7 @@ func (s *Store) keepClaim(ctx context.Context, e *Event, due time.Duration) (sto
 	untilRenewal := func() time.Duration { return spare/2 - m.age() }
 	renew := func() {
 		m.renewed.Store(new(time.Now()))
-		if err := s.endClaim(ctx, e.Consumer, unusedClaim{id: e.ID, number: e.Claim, delay: m.length}); err != nil && ctx.Err() == nil {
+		if err := s.setClaimEnd(ctx, e.Consumer, claimEnd{id: e.ID, number: e.Claim, delay: m.length}); err != nil && ctx.Err() == nil {
 			s.logger.Info("Cannot renew the claim of a parked event", e.logFields().Add(watermill.LogFields{"error": err.Error()}))
 		}
 	}

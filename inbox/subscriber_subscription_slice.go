@@ -169,7 +169,7 @@ func (s *parkedSubscription) retryFirstOfKeys(records []transport.Record) {
 		if r.Outcome != transport.Handled && r.Queue != queue {
 			queue = r.Queue
 			logged := logkeys.Consumed(s.config.Consumer, s.topic, r.Row.EventID, nil)
-			s.unended = append(s.unended, unusedClaim{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
+			s.unended = append(s.unended, claimEnd{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
 		}
 	}
 }

@@ -29,8 +29,8 @@ type replayMark struct {
 	length  time.Duration // of its claim
 	renewed atomic.Pointer[time.Time]
 
-	claimTime time.Duration // for the follower; with 0, the transaction only makes it due
-	turn      sql.NullTime  // when the turn began, by the database's clock; not valid for its first event
+	followerClaim time.Duration // for the follower; with 0, the transaction only makes it due
+	turnBegan     sql.NullTime  // when the turn began, by the database's clock; not valid for its first event
 
 	mu        sync.Mutex
 	answered  bool
@@ -68,9 +68,9 @@ func (s *parkedSubscription) takeTurn(ctx, handling context.Context, cutOff func
 	for n := 1; ; n++ {
 		// Slices take only events that were never claimed.
 		if s.taker == nil && time.Since(began) < turnTime && (n < turnEvents || !s.crowded.Load()) {
-			e.mark.claimTime = s.config.ClaimTime
+			e.mark.followerClaim = s.config.ClaimTime
 		}
-		e.mark.turn = sql.NullTime{Time: claimedAt, Valid: n > 1}
+		e.mark.turnBegan = sql.NullTime{Time: claimedAt, Valid: n > 1}
 		a := s.emit(ctx, cutOff, e)
 		follower, committed := e.mark.end()
 		if follower == nil {

@@ -118,7 +118,7 @@ var bugs = []bug{
 		name: "inbox committed before the effect", what: "an effect that fails is never tried again",
 		sample: true,
 		edits: []edit{{"inbox/once.go",
-			"	if err := t.apply(ctx, due, effect); err != nil {\n",
+			"	if err := t.apply(ctx, budget, effect); err != nil {\n",
 			"	if err := t.tx.Commit(); err != nil {\n" +
 				"		return 0, infrastructure(\"commit\", err)\n" +
 				"	}\n" +
@@ -127,7 +127,7 @@ var bugs = []bug{
 				"		return 0, infrastructure(\"begin\", err)\n" +
 				"	}\n" +
 				"	defer t.tx.Rollback()\n" +
-				"	if err := t.apply(ctx, due, effect); err != nil {\n"}},
+				"	if err := t.apply(ctx, budget, effect); err != nil {\n"}},
 		scenarios: []scenario{in("./middleware", "TestAnEventIsNotMarkedAsSeenBeforeItTookEffect"), in("./inbox", "TestRowAndEffectExistTogetherOrNotAtAll")},
 	},
 	{
