@@ -1,8 +1,12 @@
 package inbox
 
-// A claim ends with its process. A subscription that has claims keeps its process's heartbeat fresh, and each subscription ends the
-// orphans: the claims of other processes that have fallen silent. A silent process may be alive. That is as safe as a claim that
-// expires, but the process's round is lost, so in doubt a subscription waits.
+// This file ends the claims of a dead process early, so that its events need not wait for the whole ClaimTime.
+//
+// A process that has claims sends a heartbeat to the table inbox_process. Without one for roster.Silence, the process is silent,
+// and its claims are orphans. Every subscription of another process searches for orphans, and makes their events due.
+//
+// A silent process may still be alive. Ending its claim is as safe as a claim that expires: the event still takes effect once. But
+// that process's round is wasted, so in doubt a subscription waits.
 
 import (
 	"context"
@@ -23,18 +27,21 @@ import (
 var orphansSQL string
 
 const (
-	// busyHeartbeat is the time between the heartbeats of a process that has claims. Several can fail within roster.Silence.
+	// busyHeartbeat is the time between the heartbeats of a process that has claims. It is so short that several heartbeats can fail
+	// before the process counts as silent.
 	busyHeartbeat = 2 * time.Second
-	// latePoll is the delay of a poll that counts as an outage. A shorter outage makes no busy process silent.
+	// latePoll is how late the answer to a poll must be to suggest an outage of the database. A shorter outage cannot make a process
+	// with claims look silent.
 	latePoll = 4 * time.Second
-	// reportTime is how long other processes get for a heartbeat after an outage. A subscription also waits that long after its start,
-	// because it cannot know what came before.
+	// reportTime is how long a search waits after an outage. All processes look silent then, and need time for their next heartbeat.
+	// A subscription also waits that long after its start, because an outage may just have ended.
 	reportTime = 7 * time.Second
-	// searchPause follows a search that has left orphans.
+	// searchPause is the time until the next search, if a search has failed or has left orphans.
 	searchPause = 4 * time.Second
 )
 
-// sendHeartbeats runs until stop is called. It outlasts the start of a shutdown, as the claims do.
+// sendHeartbeats sends a heartbeat every busyHeartbeat while the subscription is working on events, until stop is called. It
+// continues during a shutdown, because running handlers keep their claims.
 func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 	ctx, cancel := context.WithCancel(s.statements)
 	var sending sync.WaitGroup
@@ -43,42 +50,55 @@ func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 			if len(s.working.list()) == 0 {
 				continue
 			}
-			if err := s.process.Refresh(ctx, busyHeartbeat); err != nil { // the regular heartbeat reports an outage
+			// Refresh sends nothing if the last heartbeat is younger than busyHeartbeat. A failure is logged only for debugging, because
+			// the process's regular heartbeat reports an outage.
+			if err := s.process.Refresh(ctx, busyHeartbeat); err != nil {
 				s.logger.Debug("A heartbeat has failed", watermill.LogFields{"error": err.Error()})
 			}
 		}
 	})
-	return func() { cancel(); sending.Wait() }
+	return func() {
+		cancel()
+		sending.Wait()
+	}
 }
 
-// orphanSearch decides when a subscription searches for orphans. No index finds them, so a search needs a reason.
+// orphanSearch decides when a subscription searches for orphans. A search reads all parked events that are not due, so it runs only
+// for a reason: another process has fallen silent, or an earlier search has left orphans.
 type orphanSearch struct {
-	polled    time.Time // the latest poll that the database has answered
-	silence   time.Time // as in hint
-	wanted    bool
-	notBefore time.Time
-	locked    []string // at the previous search; their process was alive, and gets time to store its result
+	polled    time.Time // when the database last answered a poll
+	silence   time.Time // hint.silence of that answer
+	wanted    bool      // there is a reason to search
+	notBefore time.Time // the earliest time for the next search
+
+	// locked lists the orphans whose rows were locked at the previous search. A lock shows that their process was alive. So the next
+	// search leaves them too, and the process has time to store its result.
+	locked []string
 }
 
-// due takes the answer to a poll, and reports whether to search now.
+// due notes the answer to a poll, and reports whether to search now. silence is that answer's hint.silence, and interval is the
+// normal time between two polls.
 func (o *orphanSearch) due(silence time.Time, interval time.Duration) bool {
 	now := time.Now()
-	if now.Sub(o.polled) > interval+latePoll {
+	afterOutage := now.Sub(o.polled) > interval+latePoll
+	if afterOutage {
 		o.notBefore = now.Add(reportTime)
 	}
-	o.wanted = o.wanted || !silence.Equal(o.silence)
+	silenceChanged := !silence.Equal(o.silence)
+	o.wanted = o.wanted || silenceChanged
 	o.polled, o.silence = now, silence
 	return o.wanted && !now.Before(o.notBefore)
 }
 
-// findFirstOrphans looks for orphans without ending them. No poll would tell of a process whose declaration is deleted already.
+// findFirstOrphans checks at the subscription's start whether there are orphans, and plans a search if so. Polls cannot reveal them
+// all, because the row of a process that died long ago may be gone from inbox_process.
 func (s *parkedSubscription) findFirstOrphans(ctx context.Context) {
 	found, err := s.searchOrphans(ctx, false)
 	now := time.Now()
 	s.orphans = orphanSearch{polled: now, notBefore: now.Add(reportTime), wanted: len(found) > 0 || err != nil}
 }
 
-// endOrphans reports whether it has made an event due.
+// endOrphans searches for orphans and ends them. It reports whether it has made an event due.
 func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 	found, err := s.searchOrphans(ctx, true)
 	o, ended := &s.orphans, 0
@@ -95,7 +115,8 @@ func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 			ended++
 		}
 	}
-	if o.wanted = err != nil || ended < len(found); o.wanted {
+	o.wanted = err != nil || ended < len(found)
+	if o.wanted {
 		o.notBefore = time.Now().Add(searchPause)
 	}
 	if ended > 0 {
@@ -106,10 +127,13 @@ func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 
 // orphan is a row of orphans.sql.
 type orphan struct {
-	id            string
-	locked, ended bool
+	id     string
+	locked bool // another transaction has locked the event's row
+	ended  bool // the search has ended the claim
 }
 
+// searchOrphans returns the claims of silent processes. With end, it also ends those that it may. A process that has not declared
+// itself in inbox_process does not search.
 func (s *parkedSubscription) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
 	if s.process == nil {
 		return nil, nil

@@ -1,5 +1,8 @@
 package inbox
 
+// A claim is long enough for an event's attempts, but not for an unlimited wait before them. If it expired during such a wait,
+// another process would deliver the event too. So this file renews the claim while its event waits, for example for a slot.
+
 import (
 	"context"
 	"sync"
@@ -10,21 +13,25 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-// keepClaim renews the claim of a parked event while it waits for a slot, because a claim only has the time for the attempts. After
-// stop, the claim outlasts an effect that takes due. keepClaim does nothing for an event that no Subscriber has emitted.
-func (s *Store) keepClaim(ctx context.Context, e *Event, due time.Duration) (stop func()) {
+// keepClaim renews the claim of a parked event until stop is called. After stop, the claim has enough time left for an effect with
+// the given budget. keepClaim does nothing for an event that no Subscriber has emitted.
+//
+// It renews whenever half of the claim's spare time has passed. For example, a claim of 150 s has 120 s to spare beyond a budget of
+// 30 s. So it is renewed every 60 s, and at least 90 s always remain.
+func (s *Store) keepClaim(ctx context.Context, e *Event, budget time.Duration) (stop func()) {
 	m := markOf(ctx, *e)
 	if m == nil {
 		return func() {}
 	}
-	spare := m.length
-	if due < spare {
-		spare -= due
+	spare := m.claimLength
+	if budget < spare { // otherwise no renewal can make the claim long enough, and it is only kept alive
+		spare -= budget
 	}
 	untilRenewal := func() time.Duration { return spare/2 - m.age() }
 	renew := func() {
-		m.renewed.Store(new(time.Now()))
-		if err := s.setClaimEnd(ctx, e.Consumer, claimEnd{id: e.ID, number: e.Claim, delay: m.length}); err != nil && ctx.Err() == nil {
+		m.renewed.Store(new(time.Now())) // also if the statement fails, so that an outage causes no busy loop
+		err := s.setClaimEnd(ctx, e.Consumer, claimEnd{id: e.ID, number: e.Claim, delay: m.claimLength})
+		if err != nil && ctx.Err() == nil {
 			s.logger.Info("Cannot renew the claim of a parked event", e.logFields().Add(watermill.LogFields{"error": err.Error()}))
 		}
 	}
@@ -38,7 +45,7 @@ func (s *Store) keepClaim(ctx context.Context, e *Event, due time.Duration) (sto
 	return func() {
 		cancel()
 		renewing.Wait()
-		if untilRenewal() <= 0 {
+		if untilRenewal() <= 0 { // the goroutine was stopped before it could make a renewal that was due
 			renew()
 		}
 	}

@@ -1,5 +1,11 @@
 package inbox
 
+// A process has a subscription for each consumer and topic, and most of them have no parked event most of the time. If each tried a
+// claim every second, an idle process would keep the database busy. So all subscriptions of a pool and schema poll at the same
+// moments, and the first one asks for all of them in one query.
+//
+// The answer is only a hint. A subscription that gets none runs its own claim.
+
 import (
 	"context"
 	"database/sql"
@@ -19,37 +25,38 @@ import (
 var idleSQL string
 
 const (
-	// Under an old snapshot, a query of all due events reads the dead index entries of every event that was finished since. So such
-	// queries get at most one part in fullShare of the time, and one every recently. The others look back only that far.
+	// A full query looks for all due events. While an old snapshot exists, it must read the dead index entries of every event that
+	// was finished since, and can become slow. So full queries get only a twentieth of the time: if they take 200 ms, one runs every
+	// 4 s.
 	fullShare = 20
-	recently  = time.Minute
+	// recently is how far back the other queries look for due events. It is also the longest time between two full queries.
+	recently = time.Minute
 )
 
-// poller lets the idle subscriptions of one pool and schema share a query. They poll at the same moments, and the first asks for all.
-// Its answer is only a hint: in doubt, a subscription runs its own claim.
+// poller runs the shared query for the subscriptions of one pool and schema.
 type poller struct {
-	epoch time.Time
+	epoch time.Time // polls happen at whole multiples of a subscription's interval after this time
 
 	mu      sync.Mutex
-	sources []source
-	latest  *look
+	sources []source   // one for each subscription
+	latest  *pollQuery // it may still be running
 
-	fullTook time.Duration // the latest query of all due events
-	nextFull time.Time
+	fullTook time.Duration // how long the latest full query took
+	nextFull time.Time     // the earliest time for the next one
 }
 
 // source names the events of a subscription.
 type source struct{ consumer, topic string }
 
-// look is one query of a poller.
-type look struct {
+// pollQuery is one run of the shared query.
+type pollQuery struct {
 	began time.Time
-	full  bool
+	full  bool // it looks for all due events, and not only for recent ones
 	done  chan struct{}
-	hints map[source]hint // set before done is closed
+	hints map[source]hint // set before done is closed; nil after an error
 }
 
-// hint is what a look says of one source.
+// hint is what the shared query says about one source.
 type hint struct {
 	first   sql.NullTime // the earliest due_at, if an event is due
 	silence sql.NullTime // the latest heartbeat of a silent process; it changes when another process falls silent
@@ -59,15 +66,15 @@ type hint struct {
 func (p *pool) watch(schema string, s source) *poller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := p.pollers[schema]
-	if l == nil {
-		l = &poller{epoch: time.Now()}
-		p.pollers[schema] = l
+	shared := p.pollers[schema]
+	if shared == nil {
+		shared = &poller{epoch: time.Now()}
+		p.pollers[schema] = shared
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sources = append(l.sources, s)
-	return l
+	shared.mu.Lock()
+	defer shared.mu.Unlock()
+	shared.sources = append(shared.sources, s)
+	return shared
 }
 
 func (p *poller) forget(s source) {
@@ -77,17 +84,19 @@ func (p *poller) forget(s source) {
 	p.sources = slices.Delete(p.sources, i, i+1)
 }
 
-// lastPoll returns the latest moment at which subscriptions with this interval poll.
+// lastPoll returns the most recent moment at which the subscriptions with this interval were to poll.
 func (p *poller) lastPoll(interval time.Duration) time.Time {
 	return p.epoch.Add(time.Since(p.epoch).Truncate(interval))
 }
 
-// ask returns the source's hint, if a query since the last poll has one.
+// ask returns the hint for a source. It runs the shared query, unless another subscription has begun it for this poll. known is
+// false if the query has failed, or has no row for the source.
 func (p *poller) ask(ctx context.Context, store *Store, s source, interval time.Duration) (h hint, known bool) {
 	current, sources := p.join(interval)
 	if sources != nil {
-		// After an error no source is idle, so each subscription meets and reports the error in its own claim.
-		if current.hints, _ = store.hints(ctx, sources, current.full); current.full && current.hints != nil {
+		// The error can be dropped. Without a hint, each subscription runs its own claim, which meets and reports the error.
+		current.hints, _ = store.hints(ctx, sources, current.full)
+		if current.full && current.hints != nil {
 			p.noteFull(time.Since(current.began))
 		}
 		close(current.done)
@@ -100,26 +109,29 @@ func (p *poller) ask(ctx context.Context, store *Store, s source, interval time.
 	return h, known
 }
 
-// noteFull plans the next query of all due events. One slow query changes nothing, because it may only have waited.
+// noteFull plans the next full query, after one that took the given time.
 func (p *poller) noteFull(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nextFull = time.Now().Add(min(fullShare*min(took, p.fullTook), recently))
+	cost := min(took, p.fullTook) // one slow query proves nothing, because it may only have waited for a connection
+	p.nextFull = time.Now().Add(min(fullShare*cost, recently))
 	p.fullTook = took
 }
 
 // join returns the shared query for this poll. If the caller has to run the query, join also returns the sources.
-func (p *poller) join(interval time.Duration) (*look, []source) {
+func (p *poller) join(interval time.Duration) (*pollQuery, []source) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.latest != nil && !p.latest.began.Before(p.lastPoll(interval)) {
+	begunForThisPoll := p.latest != nil && !p.latest.began.Before(p.lastPoll(interval))
+	if begunForThisPoll {
 		return p.latest, nil
 	}
-	p.latest = &look{began: time.Now(), full: !time.Now().Before(p.nextFull), done: make(chan struct{})}
+	p.latest = &pollQuery{began: time.Now(), full: !time.Now().Before(p.nextFull), done: make(chan struct{})}
 	return p.latest, slices.Clone(p.sources)
 }
 
-// hints runs the query of a look. The same query tells this process's deliveries which consumers are paused.
+// hints runs the shared query. To save another query, it also reads which consumers are paused, and tells this process's
+// deliveries.
 func (s *Store) hints(ctx context.Context, sources []source, full bool) (map[source]hint, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -130,12 +142,12 @@ func (s *Store) hints(ctx context.Context, sources []source, full bool) (map[sou
 	type row struct {
 		source
 		hint
-		pause bool
+		pause bool // the row is no hint, and only names a paused consumer
 	}
 	began := time.Now()
+	lookBack := sql.NullInt64{Int64: recently.Milliseconds(), Valid: !full} // null means no limit
 	rows, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.topic, &r.first, &r.pause, &r.silence} },
-		s.query(idleSQL), pq.Array(consumers), pq.Array(topics), sql.NullInt64{Int64: recently.Milliseconds(), Valid: !full},
-		roster.Silence.Milliseconds())
+		s.query(idleSQL), pq.Array(consumers), pq.Array(topics), lookBack, roster.Silence.Milliseconds())
 	if err != nil {
 		return nil, err
 	}

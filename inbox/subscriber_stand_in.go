@@ -1,7 +1,11 @@
 package inbox
 
-// Under a transport.TopicPermit, the process that reads a topic claims its parked events. But a topic may have no reader, as in an outage of the
-// broker, or a reader that knows no inbox, as during a move from Watermill. So any other process stands in when the events stand still.
+// On a user's router, a topic with one partition runs one event at a time, under a transport.TopicPermit. That permit exists only
+// in memory. So only the reader, the process that reads the topic from the broker, may claim the topic's parked events.
+//
+// But a topic may have no reader, as in an outage of the broker. Or its reader may know no inbox, as during a move from Watermill.
+// So every other process looks at the parked events from time to time. If a due event stays unclaimed, that process stands in for
+// the reader, and claims the events itself.
 
 import (
 	"context"
@@ -20,7 +24,8 @@ import (
 var unattendedSQL string
 
 const (
-	// standInLooks is how many further looks must find the same event due. Fewer could all come before a reader's first poll.
+	// standInLooks is how many further looks must find the same event due before a process stands in. With the default PollInterval,
+	// they take at least 15 s. Fewer looks could all come before the first poll of a reader that is just starting.
 	standInLooks = 3
 	// lookPolls is how many poll intervals pass between two looks, because a look may read all parked events of the topic.
 	lookPolls = 5
@@ -30,18 +35,20 @@ const (
 type standIn struct {
 	permit *transport.TopicPermit // may be nil
 
-	looked time.Time
-	first  time.Time // the earliest due_at at the last look
-	again  int       // how many looks in a row have found it again, and no claim of another process
+	looked    time.Time // when the subscription last looked at the parked events
+	firstDue  time.Time // the earliest due_at at that look
+	sameLooks int       // how many looks in a row have found that due_at again, and no claim of another process
 }
 
-// mayClaim reports whether the due events are this process's.
+// mayClaim reports whether this process may claim the topic's parked events now. If it is not the topic's reader, mayClaim also
+// decides whether it begins or stops to stand in.
 func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 	state := s.permit.State()
-	switch {
-	case !state.Away:
+	if !state.Away { // this process is the reader, or the topic has no permit
 		return true
-	case !s.failing && time.Since(s.looked) < lookPolls*s.config.PollInterval:
+	}
+	lookedRecently := time.Since(s.looked) < lookPolls*s.config.PollInterval
+	if lookedRecently && !s.failing { // during an outage, only another look can notice its end
 		return state.StandsIn
 	}
 	s.looked = time.Now()
@@ -50,14 +57,17 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 		return false
 	}
 	s.noteOutage(err)
-	sameEventWaits := err == nil && !attended && first.Valid && first.Time.Equal(s.first)
+	unattended := err == nil && !attended
+	sameEventWaits := unattended && first.Valid && first.Time.Equal(s.firstDue)
 	if sameEventWaits {
-		s.again++
+		s.sameLooks++
 	} else {
-		s.first = first.Time
-		s.again = 0
+		s.firstDue = first.Time
+		s.sameLooks = 0
 	}
-	standsIn := s.again >= standInLooks || state.StandsIn && err == nil && !attended
+	waitedLongEnough := s.sameLooks >= standInLooks
+	continues := state.StandsIn && unattended // a stand-in gives way once another process has a claim
+	standsIn := waitedLongEnough || continues
 	if standsIn && !state.StandsIn {
 		s.logger.Info("This process takes parked events, because no reader of their topic does", watermill.LogFields{"topic": s.topic})
 	}
@@ -65,7 +75,8 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 	return standsIn
 }
 
-// lookAtParked returns the earliest due_at of the events that can be claimed, and whether another process has a claim.
+// lookAtParked returns the earliest due_at of the events that can be claimed now. attended says whether another process has a claim
+// on one of the topic's events.
 func (s *parkedSubscription) lookAtParked(ctx context.Context) (first sql.NullTime, attended bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()

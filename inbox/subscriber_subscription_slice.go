@@ -1,5 +1,12 @@
 package inbox
 
+// A consumer whose handler takes slices also gets its parked events in slices. A slice has the due event of each key, and the
+// blocked events behind it. A key stays blocked until its last event is done, so no new record of the topic overtakes them.
+//
+// A slice claims only events whose column claim is 0. So an event that has been claimed once comes back alone, as an ordinary
+// message. That is intended for two kinds of events: those that the slice's handler has left to the middleware, and those of a
+// process that has died, since one of them may have crashed it.
+
 import (
 	"context"
 	"database/sql"
@@ -16,12 +23,6 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// A consumer that takes slices gets its waiting events in slices too: the due event of each key, and the blocked ones behind it.
-// The key's row stays until its last event is done, so no record of the topic overtakes them.
-//
-// The column claim says how an event is delivered. A slice claims only events that have never been claimed. An event that the slice
-// leaves to the middleware keeps that claim, and so do the events of a process that dies. These are then emitted as messages.
-
 var (
 	//go:embed sql/slice_claim.sql
 	sliceClaimSQL string
@@ -31,22 +32,23 @@ var (
 
 // slicer is the part of a subscription that offers slices.
 type slicer struct {
-	taker transport.Taker // nil if the consumer takes single events
-	ended chan sliceEnd   // one for each open slice
-	open  int
-	depth int // the most events of one key in the next slice
+	taker      transport.Taker // handles a slice; nil if the consumer takes only single events
+	openSlices int             // the number of slices that are being handled
+	sliceEnds  chan sliceEnd   // each open slice sends one value
+	keyDepth   int             // the most events of one key in the next slice
 }
 
 // sliceEnd is the result of a slice.
 type sliceEnd struct {
-	records []transport.Record // nil if its handler was abandoned
-	since   time.Time          // as in answer
-	parked  []string           // the first event of each key
+	records []transport.Record // with their outcomes; nil if the handler has not returned in time at a shutdown
+	since   time.Time          // when the slice was claimed, by the database's clock
+	parked  []string           // the id of each key's first event, as listed in parkedSubscription.working
 }
 
-// offerSlices claims and offers slices until enough are open, or no event is due. It returns the floor for the next slice.
+// offerSlices claims slices and starts their handlers, until enough slices are open or no event is due. It returns the floor from
+// which the next slice must be claimed (see subscriber_claim.go).
 func (s *parkedSubscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
-	for s.taker != nil && s.open < transport.SlicesAtOnce && ctx.Err() == nil {
+	for s.taker != nil && s.openSlices < transport.SlicesAtOnce && ctx.Err() == nil {
 		records, at, err := s.claimSlice(handling)
 		if err != nil {
 			return s.floor, err
@@ -54,31 +56,37 @@ func (s *parkedSubscription) offerSlices(ctx, handling context.Context, cutOff f
 		if len(records) == 0 {
 			return at, nil
 		}
-		s.open++
+		s.openSlices++
 		var parked []string
 		for i, r := range records {
-			if i == 0 || r.Queue != records[i-1].Queue {
+			firstOfKey := i == 0 || r.Queue != records[i-1].Queue
+			if firstOfKey {
 				parked = append(parked, r.Row.EventID)
 				s.working.add(r.Row.EventID)
 			}
 		}
-		go func() { s.ended <- sliceEnd{s.offer(ctx, handling, cutOff, records), at, parked} }()
+		go func() {
+			result := s.offer(ctx, handling, cutOff, records)
+			s.sliceEnds <- sliceEnd{records: result, since: at, parked: parked}
+		}()
 	}
 	return s.floor, nil
 }
 
-// claimSlice returns no record after an error, because a key must have no gap. It also returns the database's time.
+// claimSlice claims the events of one slice. The events of a key are adjacent, and have the same Record.Queue. at is the database's
+// time. If one row cannot be read, claimSlice returns no record at all, because the later events of that key would overtake it.
 func (s *parkedSubscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	queue := 0
+	mostFollowers := s.keyDepth - 1
 	statement, arguments, err := s.completeClaim(ctx, sliceClaimSQL,
-		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), s.depth-1, s.floor)
+		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), mostFollowers, s.floor)
 	if err != nil {
 		return nil, at, fmt.Errorf("inbox: claim a slice: %w", err)
 	}
+	queue := 0 // numbers the keys, from 1
 	read := func(scan postgres.Scan) error {
-		var first bool
+		var first bool // the event is the first of its key
 		var row claimedRow
 		if err := scan(append(row.columns(), &first)...); err != nil {
 			return err
@@ -105,7 +113,8 @@ func (s *parkedSubscription) claimSlice(handling context.Context) (records []tra
 	return records, at, nil
 }
 
-// offer returns the records with their outcomes. At a shutdown it waits as emit does, and then returns nil.
+// offer passes a slice to its handler, and returns the records with their outcomes. After ctx ends, the handler has CloseTimeout
+// before cutOff cancels its context. If it does not return soon after that either, offer returns nil, and the events stay claimed.
 func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
 	taken := make(chan struct{})
 	go func() { // like the goroutine of a message, it may outlive the subscription
@@ -117,7 +126,8 @@ func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(),
 		return records
 	case <-ctx.Done():
 	}
-	defer time.AfterFunc(s.config.CloseTimeout, cutOff).Stop()
+	cutOffTimer := time.AfterFunc(s.config.CloseTimeout, cutOff)
+	defer cutOffTimer.Stop()
 	select {
 	case <-taken:
 		return records
@@ -126,9 +136,9 @@ func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(),
 	}
 }
 
-// endSlice ends the claims of the events that were not handled.
+// endSlice ends the claims of the events that a slice has not handled, and adapts the depth of the next slice.
 func (s *parkedSubscription) endSlice(end sliceEnd) {
-	s.open--
+	s.openSlices--
 	for _, id := range end.parked {
 		s.working.remove(id)
 	}
@@ -136,17 +146,21 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	records := end.records
 	var ids pq.StringArray
 	var claims pq.Int64Array
-	var again pq.BoolArray
+	var again pq.BoolArray // whether the event may join another slice, and so gets its earlier claim number back
 	for _, r := range records {
 		if r.Outcome != transport.Handled {
-			ids, claims, again = append(ids, r.Row.EventID), append(claims, r.Row.Claim), append(again, r.Outcome == transport.Later)
+			ids = append(ids, r.Row.EventID)
+			claims = append(claims, r.Row.Claim)
+			again = append(again, r.Outcome == transport.Later)
 		}
 	}
-	// Where many events need the middleware, long keys would be claimed again and again.
-	if 2*len(ids) > len(records) {
-		s.depth = max(s.depth/4, 1)
+	// If an event needs the middleware, the events behind it were claimed in vain, and must be claimed again. So the depth falls to a
+	// quarter after a slice that has mostly failed (500, 125, 31), and doubles after any other.
+	mostlyUnhandled := 2*len(ids) > len(records)
+	if mostlyUnhandled {
+		s.keyDepth = max(s.keyDepth/4, 1)
 	} else {
-		s.depth = min(2*s.depth, transport.MaxSliceEvents)
+		s.keyDepth = min(2*s.keyDepth, transport.MaxSliceEvents)
 	}
 	if len(ids) == 0 {
 		return
@@ -160,16 +174,18 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	}
 }
 
-// retryFirstOfKeys leaves the claim of each key's first unhandled event to retryClaims. The events behind it are blocked, so they
-// have no due time, and follow one by one. If the release has committed although it seemed to fail, the retry can end the claim of the
-// next slice. That is as safe as a claim that expires.
+// retryFirstOfKeys is called if the claims of a slice could not be ended. It passes the first unhandled event of each key to
+// retryClaimEnds. That is enough, because the events behind it are blocked, and become due one by one.
+//
+// The failed statement may have committed after all. The retry can then end the claim of the next slice on that event. That is as
+// safe as a claim that expires.
 func (s *parkedSubscription) retryFirstOfKeys(records []transport.Record) {
-	queue := 0
+	queue := 0 // the key whose first unhandled event was found last
 	for _, r := range records {
 		if r.Outcome != transport.Handled && r.Queue != queue {
 			queue = r.Queue
 			logged := logkeys.Consumed(s.config.Consumer, s.topic, r.Row.EventID, nil)
-			s.unended = append(s.unended, claimEnd{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
+			s.claimsToEnd = append(s.claimsToEnd, claimEnd{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
 		}
 	}
 }

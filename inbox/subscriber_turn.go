@@ -1,7 +1,8 @@
 package inbox
 
-// The transaction of a parked event also claims the event's follower (take.sql), and the same worker continues with it. A follower so
-// needs no more round trips than an event from the topic. Such a run of one key is a turn.
+// When a key has a long backlog, a separate claim for each of its events would be slow. So the transaction of a parked event also
+// claims the key's next event, its follower (once_parked.go), and the same worker continues with it. A follower then needs no more
+// round trips than an event from the topic. The events that a worker delivers in this way are one turn.
 
 import (
 	"context"
@@ -14,39 +15,49 @@ import (
 )
 
 const (
-	// turnTime ends each turn. Within a turn, a key's events are looked up behind the previous one, which skips the dead index entries
-	// of finished events. So an event that is replayed into an earlier place waits for the next turn, and so do
-	// the events that arrive after it.
+	// turnTime is the longest time of a turn. Within a turn, take.sql searches for the follower only behind the previous event, to
+	// skip the dead index entries of finished events. It would so miss an event that an operator replays into an earlier place. Such
+	// an event waits for the next turn, together with all events that arrive after it, and turnTime keeps that wait short.
 	turnTime = time.Second
-	// turnEvents ends a turn while other due events wait for a worker.
+	// turnEvents is the most events of a turn while other due events wait for a worker. Otherwise a long key would delay them.
 	turnEvents = 16
 )
 
-// replayMark is the mark in the context of a Subscriber's message. Through it, the event's transaction hands its follower to the worker.
+// replayMark is in the context of each message that a Subscriber emits. It connects the worker that has emitted the message with
+// the event's transaction, which runs somewhere below the router.
 type replayMark struct {
 	Replayed
 
-	length  time.Duration // of its claim
-	renewed atomic.Pointer[time.Time]
+	// keepClaim uses these fields to renew the event's claim.
+	claimLength time.Duration
+	renewed     atomic.Pointer[time.Time] // when the claim was made or last renewed
 
-	followerClaim time.Duration // for the follower; with 0, the transaction only makes it due
-	turnBegan     sql.NullTime  // when the turn began, by the database's clock; not valid for its first event
+	// The worker sets these fields for the transaction.
+	followerClaim time.Duration // for how long to claim the follower; with 0, the transaction only makes it due
+	turnBegan     sql.NullTime  // by the database's clock; null for the first event of a turn
 
+	// Through these fields, the transaction hands the follower to the worker.
 	mu        sync.Mutex
-	answered  bool
-	follower  *claimedRow
-	committed bool // the follower's claim is certain
+	answered  bool        // the worker has stopped waiting, and takes no follower any more
+	follower  *claimedRow // nil unless the transaction has claimed one
+	committed bool        // the transaction has certainly committed, and with it the follower's claim
 }
 
-// markOf returns the mark of an event's message. It returns nil if ctx does not come from that message.
+// markOf returns the mark of an event's message, or nil if ctx does not come from that message. A handler can pass its own context
+// to the inbox for another event, so the mark must name the same event and claim.
 func markOf(ctx context.Context, e Event) *replayMark {
-	if m, ok := ctx.Value(replayedKey{}).(*replayMark); ok && m.Consumer == e.Consumer && m.EventID == e.ID && m.Claim == e.Claim {
-		return m
+	m, ok := ctx.Value(replayedKey{}).(*replayMark)
+	if !ok {
+		return nil
 	}
-	return nil
+	sameEvent := m.Consumer == e.Consumer && m.EventID == e.ID
+	if !sameEvent || m.Claim != e.Claim {
+		return nil
+	}
+	return m
 }
 
-// handOver gives a follower to the worker. It returns false if the message has its answer already.
+// handOver gives a follower to the worker. It returns false if the worker has stopped waiting. The caller must then end the claim.
 func (m *replayMark) handOver(follower *claimedRow, committed bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,7 +65,7 @@ func (m *replayMark) handOver(follower *claimedRow, committed bool) bool {
 	return !m.answered
 }
 
-// end returns the follower that was handed over, or nil.
+// end notes that the worker has stopped waiting for the message. It returns the follower that was handed over until then, or nil.
 func (m *replayMark) end() (follower *claimedRow, committed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -62,12 +73,12 @@ func (m *replayMark) end() (follower *claimedRow, committed bool) {
 	return m.follower, m.committed
 }
 
-// takeTurn emits an event and then its followers. It returns the answer to the last message.
-func (s *parkedSubscription) takeTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
+// runTurn emits an event and then its followers, and returns the answer to the last message. claimedAt is when the first event was
+// claimed, by the database's clock.
+func (s *parkedSubscription) runTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
-		// Slices take only events that were never claimed.
-		if s.taker == nil && time.Since(began) < turnTime && (n < turnEvents || !s.crowded.Load()) {
+		if s.mayClaimFollower(n, began) {
 			e.mark.followerClaim = s.config.ClaimTime
 		}
 		e.mark.turnBegan = sql.NullTime{Time: claimedAt, Valid: n > 1}
@@ -76,14 +87,24 @@ func (s *parkedSubscription) takeTurn(ctx, handling context.Context, cutOff func
 		if follower == nil {
 			return a
 		}
-		// If the follower cannot be read, the claim that gets it next reports that.
 		next, err := s.messageOf(handling, follower)
-		if err != nil || !committed || pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer) {
-			a.follower = follower
+		usable := err == nil && committed // the error can be dropped, because the follower's next claim meets and reports it
+		if !usable || pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer) {
+			a.follower = follower // endTurn ends its claim
 			return a
 		}
 		s.working.add(next.id)
 		s.working.remove(e.id)
 		e = next
 	}
+}
+
+// mayClaimFollower reports whether a turn that began at the given time may continue after its nth event.
+func (s *parkedSubscription) mayClaimFollower(n int, began time.Time) bool {
+	if s.taker != nil { // the followers should come in a slice, which takes only events that were never claimed
+		return false
+	}
+	hasTime := time.Since(began) < turnTime
+	delaysOthers := n >= turnEvents && s.crowded.Load()
+	return hasTime && !delaysOthers
 }

@@ -1,5 +1,9 @@
 package inbox
 
+// When a parked event succeeds, the fault that it has waited for is probably over. Other events that were parked with the same
+// error should then not wait for the rest of their pauses. To wake them is to lower their due_at. The consumer's core decides when
+// to do that, because only it knows the consumer's settings for parking. This file gives it the means.
+
 import (
 	"context"
 	"database/sql"
@@ -12,12 +16,14 @@ import (
 //go:embed sql/wake.sql
 var wakeSQL string
 
-// failure returns the Failure of a claimed event whose last error has the fingerprint. The delivery decides whether to wake other
-// events, because only the delivery knows the consumer's Park.
-func (s *parkedSubscription) failure(fingerprint string) claim.Failure {
+// failureOf describes the last error of a claimed event to the consumer's core, with a function that wakes the events that have
+// failed alike. fingerprint identifies that error. It is empty if the event has not failed, or has only asked to wait.
+func (s *parkedSubscription) failureOf(fingerprint string) claim.Failure {
 	if fingerprint == "" {
 		return claim.Failure{}
 	}
+	// wake makes up to n events due sooner. Each still pauses for at least shortest after its failure. An event that is due in more
+	// than longest is left alone.
 	wake := func(ctx context.Context, n int, shortest, longest time.Duration) error {
 		return shortTx.Run(ctx, s.store.db, func(tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, s.store.query(wakeSQL),

@@ -1,5 +1,9 @@
 package inbox
 
+// A subscription has Parallelism workers of its own, four by default. After an outage, that is too few for thousands of parked
+// events. So the subscription borrows the workers that the topic's new events do not need at the moment. A worker is only a
+// permission to deliver one event at a time, and transport.Workers counts them.
+
 import (
 	"math"
 	"slices"
@@ -9,34 +13,42 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// unlimitedBorrow is how many workers a consumer with Batch may always borrow on a pool without a limit: as many as a consumer
-// without Batch does by default.
+// unlimitedBorrow is how many workers a consumer with Batch may always borrow on a pool without a limit. A consumer without Batch
+// can borrow as many by default: three quarters of 16.
 const unlimitedBorrow = 12
 
 // borrowWorkers borrows the topic's idle workers, as far as the pool has connections for them. Call returnWorkers afterwards.
 func (s *parkedSubscription) borrowWorkers() {
 	most, connections := math.MaxInt, postgres.PoolLimit(s.store.db)
 	switch {
-	case s.permit.State().Applies:
+	case s.permit.State().Applies: // only one event runs at a time
 		return
 	case s.workers == nil || s.workers.Waits:
+		// There is nothing to borrow, or the workers mostly wait without a connection. The pool then sets no limit.
 	case connections > 0:
-		most = transport.Share(postgres.HandlerConnections(connections)) - s.config.Parallelism - s.borrowed
-	case s.workers.Batch > 1: // its many workers were meant to share a few connections
-		most = max(s.workers.Lendable()/s.workers.Batch, unlimitedBorrow) - s.borrowed
+		// More workers than slots for retries would only wait. A pool of 30 has 28 slots, and 21 of them for retries. With 4 workers of
+		// its own, the subscription borrows up to 17.
+		retrySlots := transport.Share(postgres.HandlerConnections(connections))
+		most = retrySlots - s.config.Parallelism - s.borrowed
+	case s.workers.Batch > 1:
+		// The topic has many workers, because they share connections. But each parked event needs its own, and this pool would open
+		// them all. So borrow one worker for each batch that the workers could fill.
+		batches := s.workers.Lendable() / s.workers.Batch
+		most = max(batches, unlimitedBorrow) - s.borrowed
 	}
 	s.borrowed += s.workers.Borrow(most)
 }
 
 // returnWorkers returns the borrowed workers that have no event.
 func (s *parkedSubscription) returnWorkers() {
-	needed := max(s.inHand-s.config.Parallelism, 0)
+	needed := max(s.activeTurns-s.config.Parallelism, 0)
 	s.workers.Return(s.borrowed - needed)
 	s.borrowed = needed
 }
 
-// working lists the parked events that a subscription's workers and slices have. A claim leaves them out, because a handler that
-// ignores its time limit outlasts its claim, and would take one worker after another. It is safe for concurrent use.
+// working lists the parked events that a subscription's workers and slices have, so that its claims can leave them out. A handler
+// that ignores its time limit can outlast its claim. Its event would then be claimed again and again, and occupy one worker after
+// another. working is safe for concurrent use.
 type working struct {
 	mu  sync.Mutex
 	ids []string
@@ -55,7 +67,7 @@ func (w *working) remove(id string) {
 	w.ids = slices.Delete(w.ids, i, i+1)
 }
 
-// list never returns nil, which would be null in SQL.
+// list returns a copy of the ids. It never returns nil, which would be null in SQL.
 func (w *working) list() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
