@@ -26,6 +26,7 @@ var (
 	// ErrInvalidPayload means that the validator of a correction refused its payload.
 	ErrInvalidPayload = errors.New("invalid payload")
 
+	// errDryRun makes the transaction of a dry run roll back. It never reaches the caller.
 	errDryRun = errors.New("dry run") // rolls a correction back
 )
 
@@ -70,9 +71,9 @@ func (c Correction) Validate() error {
 
 // Corrected is what Correct did, or would do.
 type Corrected struct {
-	EventID          string // of the correction; in a dry run "" unless it was given
+	EventID          string // the correction's id; in a dry run, it is empty unless you have set NewID
 	Topic            string
-	AggregateVersion int64 // of the correction, 0 = it has no aggregate
+	AggregateVersion int64 // the correction's version, or 0 if it has no aggregate
 	Diff             PayloadDiff
 }
 
@@ -109,11 +110,12 @@ func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Pub
 		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
 	}
 	if c.DryRun {
-		corrected.EventID = given
+		corrected.EventID = given // a real run would generate another id
 	}
 	return corrected, nil
 }
 
+// correct is the work of Correct, for a valid Correction that has its NewID.
 func (s *Store) correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (corrected Corrected, err error) {
 	original, corrected, err := s.correction(ctx, c)
 	if err != nil {
@@ -126,8 +128,9 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 		return Corrected{}, err
 	}
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		// The earlier read is still valid. A row's content changes only when the row becomes done, and close skips such a row.
-		closed, err := s.close(ctx, tx, pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID}), "superseded", c.NewID, by,
+		// The original was read before this transaction, but is still current. A row's content changes only when the row becomes done,
+		// and closeEvents leaves such a row alone.
+		closed, err := s.closeEvents(ctx, tx, pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID}), "superseded", c.NewID, by,
 			"inbox.correct", string(detail))
 		if err != nil {
 			return err
@@ -165,7 +168,8 @@ func (s *Store) correction(ctx context.Context, c Correction) (DeadLetter, Corre
 	if !isOpen(d.State) {
 		return DeadLetter{}, Corrected{}, fmt.Errorf("%w: it is %s", ErrNotOpen, d.State)
 	}
-	if (d.Payload == nil) == (c.Payload == nil) && bytes.Equal(d.Payload, c.Payload) {
+	sameKind := (d.Payload == nil) == (c.Payload == nil) // for bytes.Equal, a tombstone equals an empty payload
+	if sameKind && bytes.Equal(d.Payload, c.Payload) {
 		return DeadLetter{}, Corrected{}, ErrUnchanged
 	}
 	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
@@ -182,7 +186,8 @@ func (c Correction) version(ctx context.Context, tx *sql.Tx, msg *message.Messag
 	return err
 }
 
-// correctedBy copies the original with another id and payload. It drops metadata that applied only to the original's delivery.
+// correctedBy returns the message of a correction: the original d with another id and payload. It drops the metadata that applied
+// only to the original's delivery, such as its delay.
 func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	msg := message.NewMessage(c.NewID, c.Payload)
 	maps.Copy(msg.Metadata, d.Headers)
@@ -191,12 +196,17 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	delete(msg.Metadata, event.DeliverAtKey)
 	delete(msg.Metadata, delay.DelayedUntilKey)
 	delete(msg.Metadata, delay.DelayedForKey)
+	// The id of the inbox row is not always the event's own id. Other consumers know the event's own, so prefer that.
 	msg.Metadata[event.CorrectsIDKey] = d.EventID
 	if own := d.Headers[event.IDKey]; own != "" {
 		msg.Metadata[event.CorrectsIDKey] = own
 	}
 	msg.Metadata[event.IDKey] = c.NewID
-	if key, ok := event.Key(msg); d.Key != nil && (!ok || key != string(d.Key)) && postgres.IsText(string(d.Key)) {
+	// The correction must have the original's record key, to keep its partition. If the metadata would give it another key, name the
+	// key explicitly. Metadata can hold only text.
+	key, hasKey := event.Key(msg)
+	keyDiffers := d.Key != nil && (!hasKey || key != string(d.Key))
+	if keyDiffers && postgres.IsText(string(d.Key)) {
 		msg.Metadata[event.PartitionKeyKey] = string(d.Key)
 	}
 	return msg

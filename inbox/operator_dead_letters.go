@@ -1,5 +1,8 @@
 package inbox
 
+// This file lets an operator read the inbox: a page of events (List), one whole event (Show), or all of a selection as a file
+// (Export). operator_filter.go has the filter that selects the events.
+
 import (
 	"context"
 	"database/sql"
@@ -64,7 +67,8 @@ type DeadLetter struct {
 	EventType, Tenant string
 }
 
-// scan reads the columns that list.sql and show.sql share. Further columns go into more.
+// scan reads a row of list.sql or show.sql into d. Both begin with the same columns. more has the destinations for the further
+// columns of show.sql.
 func (d *DeadLetter) scan(scan postgres.Scan, more ...any) error {
 	var class, first, last, fingerprint, owner, correctedBy, replayID sql.NullString
 	err := scan(append([]any{
@@ -83,9 +87,9 @@ type Ref struct {
 	EventID  string `json:"event_id"`
 }
 
-// refs splits references into two arrays without duplicates. It drops names that PostgreSQL cannot store, because no row can have
-// them.
-func refs(list []Ref) (consumers, eventIDs []string) {
+// refColumns turns references into two parallel arrays for a statement, without repeats. It drops names that PostgreSQL cannot
+// store, because no row can have them.
+func refColumns(list []Ref) (consumers, eventIDs []string) {
 	consumers, eventIDs = []string{}, []string{}
 	seen := make(map[Ref]bool, len(list))
 	for _, r := range list {
@@ -148,20 +152,20 @@ func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
 // Show returns one consumer's whole row for an event, in any state. It returns ErrNotFound if there is no row.
 func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter, error) {
 	var (
-		d       DeadLetter
-		headers []byte
-		stack   sql.NullString
-
+		d         DeadLetter
+		headers   []byte
+		stack     sql.NullString
 		tombstone bool
 	)
-	if !postgres.IsText(consumer) || !postgres.IsText(eventID) {
+	if !postgres.IsText(consumer) || !postgres.IsText(eventID) { // no row can have such a name, and the query would fail
 		return DeadLetter{}, fmt.Errorf("inbox: show: %w", ErrNotFound)
 	}
-	err := d.scan(postgres.QueryRow(ctx, s.db, s.query(showSQL), consumer, eventID).Scan, &d.Payload, &tombstone, &headers, &stack, &d.Skip, &d.UnroutedType, &d.Rounds)
+	row := postgres.QueryRow(ctx, s.db, s.query(showSQL), consumer, eventID)
+	err := d.scan(row.Scan, &d.Payload, &tombstone, &headers, &stack, &d.Skip, &d.UnroutedType, &d.Rounds)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrNotFound
 	}
-	if err == nil && headers != nil {
+	if err == nil && headers != nil { // the row of an event that is done has neither headers nor payload
 		d.Payload = present(d.Payload, tombstone)
 		d.Headers, err = decodeHeaders(headers)
 	}
@@ -212,8 +216,10 @@ func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written
 		}
 		for _, d := range page {
 			filter.After = d.Cursor()
-			d, err := s.Show(ctx, d.Consumer, d.EventID)
-			if errors.Is(err, ErrNotFound) || err == nil && !slices.Contains(selectedStates(filter.State), d.State) {
+			d, err := s.Show(ctx, d.Consumer, d.EventID) // List has left out the payload
+			deleted := errors.Is(err, ErrNotFound)
+			stateChanged := err == nil && !slices.Contains(selectedStates(filter.State), d.State)
+			if deleted || stateChanged {
 				continue
 			}
 			if err != nil {

@@ -1,5 +1,9 @@
 package inbox
 
+// This file has the operations that change a selection of events: Discard, Assign and Retry. Each gives its own statement to
+// Store.change, which does the rest (operator_change.go). An event is open while it can still take effect: it is dead, parked or
+// blocked. To close it is to give it a final state.
+
 import (
 	"context"
 	"database/sql"
@@ -7,15 +11,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/external"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 // ErrNotOpen means that an event cannot be changed any more: it took effect, was skipped, or was closed.
@@ -79,9 +78,10 @@ func (s Selection) Validate() error {
 	return errors.Join(errs...)
 }
 
-// arguments are the parameters of filter.sql, the named consumers and event_ids, and whether the filter selects.
+// arguments returns $1 to $14 of a statement that takes a selection. These are the parameters of filter.sql, the consumers and ids
+// of Events, and whether the filter applies.
 func (s Selection) arguments() []any {
-	consumers, eventIDs := refs(s.Events)
+	consumers, eventIDs := refColumns(s.Events)
 	return append(s.Filter.arguments(), pq.Array(consumers), pq.Array(eventIDs), s.Events == nil)
 }
 
@@ -113,15 +113,16 @@ var (
 // Discard writes an audit row for each event. Check Change.Err for events that could not be discarded. It waits up to 10 s while one
 // of the events is in a call, and then returns ErrCalling.
 //
-// It uses one transaction, so an error changes nothing. But a filter with StateWaiting and no Expect takes two. The first discards the
-// blocked events, so that none of them begins its call during that wait. If the second fails, Discard returns them with the error.
+// Discard normally uses one transaction, so an error changes nothing. But a filter with StateWaiting and no Expect takes two. The
+// first discards the blocked events, so that none of them can begin a call while Discard waits for the parked one. If the second
+// fails, Discard returns the events of the first together with the error.
 func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
 	followers, err := s.discardFollowers(ctx, op, by)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: discard: %w", err)
 	}
 	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
-		return s.close(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
+		return s.closeEvents(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
 	})
 	switch {
 	case err != nil && len(followers) > 0:
@@ -132,13 +133,18 @@ func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, err
 	return append(changes, followers...), nil
 }
 
-// discardFollowers is the first transaction of a Discard that needs two. It returns the events that it has changed.
+// discardFollowers discards the blocked events of a selection in advance, if Discard needs two transactions. It returns the events
+// that it has changed.
 func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Change, error) {
-	if op.Events != nil || op.Filter.State != StateWaiting || op.Expect != nil || op.DryRun {
+	selectsWaiting := op.Events == nil && op.Filter.State == StateWaiting
+	allOrNothing := op.Expect != nil
+	if !selectsWaiting || allOrNothing || op.DryRun {
 		return nil, nil
 	}
 	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
-		return postgres.Collect(ctx, tx, (*changed).closed, s.query(closeSQL), consumers, eventIDs, "discarded", "", by.Actor, "inbox.discard", by.Reason, "{}", true)
+		const onlyBlocked = true
+		return postgres.Collect(ctx, tx, (*changed).closeColumns, s.query(closeSQL),
+			consumers, eventIDs, "discarded", "", by.Actor, "inbox.discard", by.Reason, "{}", onlyBlocked)
 	})
 	return slices.DeleteFunc(changes, func(c Change) bool { return c.Err != nil }), err
 }
@@ -168,7 +174,9 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 // event whose handler or call is running gets no second try, and one that a refill holds keeps its time. An event that waits between two
 // attempts may start its round again. Retry uses one transaction and writes an audit row for each event.
 func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error) {
-	if state := op.Filter.State; state != "" && state != StateParked && state != StateWaiting {
+	state := op.Filter.State
+	canMeanParked := state == "" || state == StateParked || state == StateWaiting
+	if !canMeanParked {
 		return nil, fmt.Errorf("inbox: retry: State %q must be empty, parked or waiting", state)
 	}
 	op.Filter.State = StateParked
@@ -179,178 +187,8 @@ func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error
 	if err != nil {
 		return nil, fmt.Errorf("inbox: retry: %w", err)
 	}
-	if op.Events == nil {
+	if op.Events == nil { // an event that has finished since the filter found it is no error
 		changes = slices.DeleteFunc(changes, func(c Change) bool { return c.Err != nil })
 	}
 	return changes, nil
-}
-
-// scope says which states an operation changes, and what the other events are told.
-type scope struct {
-	has     func(state string) bool
-	refusal error
-}
-
-var (
-	anyOpen    = scope{isOpen, ErrNotOpen}
-	onlyParked = scope{func(state string) bool { return state == StateParked }, ErrNotParked}
-)
-
-// changed is an event an operation has changed.
-type changed struct {
-	Ref
-	state string
-	topic string
-	hash  []byte // of its record key
-}
-
-// closed returns the places for a row of close.sql.
-func (c *changed) closed() []any { return []any{&c.Consumer, &c.EventID, &c.state, &c.topic, &c.hash} }
-
-// change applies do to the events of an operation, in one transaction.
-func (s *Store) change(
-	ctx context.Context, op Operation, by By, within scope, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
-) ([]Change, error) {
-	if err := errors.Join(op.Validate(), by.Validate()); err != nil {
-		return nil, err
-	}
-	named, err := s.named(ctx, op.Selection)
-	if err != nil {
-		return nil, err
-	}
-	consumers, eventIDs := refs(named)
-	if op.DryRun {
-		return s.changes(ctx, s.db, op, within, named, nil)
-	}
-	var changes []Change
-	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		done, err := do(ctx, tx, pq.Array(consumers), pq.Array(eventIDs))
-		if err != nil {
-			return err
-		}
-		changes, err = s.changes(ctx, tx, op, within, named, done)
-		return err
-	})
-	return changes, err
-}
-
-// named returns the events of a selection.
-func (s *Store) named(ctx context.Context, selection Selection) ([]Ref, error) {
-	if selection.Events != nil {
-		return selection.Events, nil
-	}
-	filter := selection.Filter
-	filter.After, filter.Limit = Cursor{}, MaxPage
-	var named []Ref
-	for {
-		page, err := s.List(ctx, filter)
-		if err != nil {
-			return nil, err
-		}
-		for _, d := range page {
-			named = append(named, Ref{d.Consumer, d.EventID})
-			filter.After = d.Cursor()
-		}
-		switch {
-		case len(named) > MaxSelection:
-			return nil, fmt.Errorf("more than %d events match: narrow it down", MaxSelection)
-		case len(page) < MaxPage:
-			return named, nil
-		}
-	}
-}
-
-// changes reports the result for each event, or the predicted result in a dry run. It also checks op.Expect.
-func (s *Store) changes(ctx context.Context, db postgres.Executor, op Operation, within scope, named []Ref, done []changed) ([]Change, error) {
-	consumers, eventIDs := refs(named)
-	now, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
-		s.query(statesSQL), pq.Array(consumers), pq.Array(eventIDs))
-	if err != nil {
-		return nil, err
-	}
-	states, before := map[Ref]string{}, map[Ref]string{}
-	for _, c := range now {
-		states[c.Ref] = c.state
-	}
-	for _, c := range done {
-		before[c.Ref] = c.state
-	}
-	changes, seen, count := []Change{}, map[Ref]bool{}, 0
-	for _, ref := range named {
-		if seen[ref] {
-			continue
-		}
-		seen[ref] = true
-		change := Change{Ref: ref, State: states[ref]}
-		state, ok := before[ref]
-		if op.DryRun {
-			state = change.State
-			ok = within.has(state)
-		}
-		switch {
-		case ok:
-			change.State = state
-			count++
-		case change.State == "":
-			change.Err = ErrNotFound
-		default:
-			change.Err = fmt.Errorf("%w: it is %s", within.refusal, change.State)
-		}
-		changes = append(changes, change)
-	}
-	if op.Expect != nil && *op.Expect != count {
-		return nil, fmt.Errorf("%w: %d would change, not %d", ErrUnexpectedCount, count, *op.Expect)
-	}
-	return changes, nil
-}
-
-// close gives open events a final state and releases the events that they blocked. detail is extra JSON for the audit row.
-func (s *Store) close(
-	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by By, action, detail string,
-) ([]changed, error) {
-	closed, err := postgres.Collect(ctx, tx, (*changed).closed, s.query(closeSQL), consumers, eventIDs, state, correctedBy, by.Actor, action, by.Reason, detail, false)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.refuseCalling(ctx, tx, consumers, eventIDs); err != nil {
-		return nil, err
-	}
-	for _, c := range closed {
-		if c.state != StateParked {
-			continue
-		}
-		if err := s.release(ctx, tx, recordKey{c.Consumer, c.topic, c.hash}); err != nil {
-			return nil, err
-		}
-	}
-	return closed, nil
-}
-
-// refuseCalling returns ErrCalling if one of the events is in a call. The caller has locked their rows, so no other call can begin.
-func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) error {
-	calling, err := postgres.Collect(ctx, tx, func(r *Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.query(callingSQL), consumers, eventIDs)
-	if err != nil || len(calling) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w for event %q: try again, or pause consumer %q first", ErrCalling, calling[0].EventID, calling[0].Consumer)
-}
-
-// operateTries is how often an operation is tried when it loses a race for locks. Such races are expected, because an operation
-// locks the rows and keys of many events.
-const operateTries = 5
-
-// operate runs f in a transaction, which f's context carries. Time limits keep a frozen process from keeping locks. If f loses a
-// race for locks, it runs again. It also runs again for a while after ErrCalling, because the call needs the locks to finish.
-func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
-	limited := postgres.Tx{Idle: postgres.SettleTimeout, Lock: postgres.SettleTimeout, Durable: true, Commit: commit}
-	began := time.Now()
-	return backoff.Retry(ctx, func() (again bool, err error) {
-		for range operateTries {
-			err = limited.Run(ctx, s.db, func(tx *sql.Tx) error { return f(event.ContextWithTx(ctx, tx), tx) })
-			if !failure.LostRace(err) {
-				break
-			}
-		}
-		return errors.Is(err, ErrCalling) && time.Since(began) < external.LeaseTime, err
-	})
 }

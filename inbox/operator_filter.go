@@ -91,9 +91,9 @@ func (f Filter) Validate() error {
 	return errors.Join(errs...)
 }
 
-// arguments are the parameters of filter.sql.
+// arguments returns $1 to $11, the parameters of filter.sql.
 func (f Filter) arguments() []any {
-	var until, key any
+	var until, key any // nil becomes NULL, which matches everything
 	if !f.Until.IsZero() {
 		until = f.Until
 	}
@@ -120,7 +120,8 @@ func selectedStates(state string) []string {
 	return []string{state}
 }
 
-// filtered returns a statement that has the conditions of filter.sql, for events in the given state.
+// filtered returns the statement for a template that has {{filter}}, the conditions of filter.sql, and perhaps {{state}}. The
+// states are written into the text, because a plan for a parameter could not use the partial index of a state.
 func (s *Store) filtered(template, state string) string {
 	var literals []string
 	for _, one := range selectedStates(state) {
@@ -153,15 +154,17 @@ func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, 
 	return counts, nil
 }
 
-// countErrors runs a statement that returns consumer, topic, fingerprint and last error.
+// countErrors counts the errors of each group by their pattern, the most frequent first. The statement must return consumer, topic,
+// fingerprint and last error for each event.
 func (s *Store) countErrors(ctx context.Context, statement string, args []any) ([]ErrorCount, error) {
 	var (
-		group ErrorCount
+		group ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
 		text  string
 	)
-	tallies, places := map[ErrorCount]*errortext.Tally{}, []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
+	tallies := map[ErrorCount]*errortext.Tally{}
+	columns := []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
 	err := postgres.Each(ctx, s.db, statement, args, func(scan postgres.Scan) error {
-		if err := scan(places...); err != nil {
+		if err := scan(columns...); err != nil {
 			return err
 		}
 		tally := tallies[group]
@@ -177,7 +180,8 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 	}
 	counts := []ErrorCount{}
 	for count, tally := range tallies {
-		for count.Pattern, count.Count = range tally.Patterns() {
+		for pattern, n := range tally.Patterns() {
+			count.Pattern, count.Count = pattern, n
 			counts = append(counts, count)
 		}
 	}

@@ -1,5 +1,9 @@
 package inbox
 
+// This file answers an operator's question "what has happened to this event?". It collects what the inbox knows under one event_id.
+//
+// An id that is not valid text cannot be stored, and would make a query fail. So each function here answers such an id as unknown.
+
 import (
 	"context"
 	_ "embed"
@@ -24,7 +28,7 @@ var (
 
 // Trace is the history of one event across all consumers.
 type Trace struct {
-	Rows       []DeadLetter
+	Rows       []DeadLetter // the inbox row of each consumer that knows the event, in any state
 	Duplicates []SuppressedDelivery
 	Replays    []TracedReplay
 	Audit      []AuditEntry // operators' actions, in both inbox and outbox
@@ -64,7 +68,7 @@ func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) 
 	}
 	for _, name := range names {
 		d, err := s.Show(ctx, name, eventID)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, ErrNotFound) { // retention has just deleted the row
 			continue
 		}
 		if err != nil {
@@ -107,7 +111,7 @@ type TracedReplay struct {
 // SuppressedDelivery is a delivery that was acknowledged without being handled, because its event_id was known.
 type SuppressedDelivery struct {
 	Consumer  string    `json:"consumer"`
-	Kind      string    `json:"kind"` // duplicate or, with another body, mismatch
+	Kind      string    `json:"kind"` // "duplicate", or "mismatch" if the payload differed from the first delivery's
 	Topic     string    `json:"topic"`
 	Partition *int32    `json:"partition"`
 	Offset    *int64    `json:"offset"`

@@ -1,5 +1,8 @@
 package inbox
 
+// A consumer is paused while it has a row in the table inbox_pause. This file only writes and lists those rows. Running processes
+// read them in their regular poll (subscriber_shared_poll.go).
+
 import (
 	"context"
 	_ "embed"
@@ -58,6 +61,7 @@ func (s *Store) Resume(ctx context.Context, consumer string, by By, dryRun bool)
 	return nil
 }
 
+// setPaused pauses or resumes a consumer. It returns ErrPaused or ErrNotPaused if the consumer is in that state already.
 func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by By, dryRun bool) error {
 	if err := errors.Join(ValidateConsumer(consumer), by.Validate()); err != nil {
 		return err
@@ -68,7 +72,8 @@ func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by 
 	}
 	if dryRun {
 		all, err := s.Pauses(ctx)
-		if err == nil && paused == slices.ContainsFunc(all, func(p Pause) bool { return p.Consumer == consumer }) {
+		isPaused := slices.ContainsFunc(all, func(p Pause) bool { return p.Consumer == consumer })
+		if err == nil && isPaused == paused {
 			return unchanged
 		}
 		return err

@@ -1,5 +1,8 @@
 package inbox
 
+// This file shows an operator what a correction changes in a payload. For example, {"price": 5} and {"price": 7, "note": "x"} have
+// two differences: "/note" is added, and "/price" changes from 5 to 7.
+
 import (
 	"bytes"
 	"encoding/json"
@@ -41,6 +44,7 @@ func DiffPayloads(old, changed []byte) PayloadDiff {
 	return d
 }
 
+// firstDifference returns the offset of the first byte that differs, or -1 if a and b are equal.
 func firstDifference(a, b []byte) int {
 	n := min(len(a), len(b))
 	for i := range n {
@@ -59,14 +63,17 @@ func decodeJSON(payload []byte) (any, bool) {
 		return nil, false
 	}
 	decoder := json.NewDecoder(bytes.NewReader(payload))
-	decoder.UseNumber()
+	decoder.UseNumber() // a float64 would hide a change in the last digits of a large id
 	var value any
-	return value, decoder.Decode(&value) == nil
+	err := decoder.Decode(&value)
+	return value, err == nil
 }
 
 // absent marks a missing value, which differs from JSON's null.
 type absent struct{}
 
+// compare adds the differences between two JSON values, which are at path in their documents. It descends into two objects or two
+// arrays. Any other pair is one difference, unless the values are equal.
 func (d *PayloadDiff) compare(path string, before, after any) {
 	if len(d.Differences) == maxDifferences {
 		return
@@ -82,7 +89,8 @@ func (d *PayloadDiff) compare(path string, before, after any) {
 				names[name] = true
 			}
 			for _, name := range slices.Sorted(maps.Keys(names)) {
-				d.compare(path+"/"+strings.NewReplacer("~", "~0", "/", "~1").Replace(name), field(old, name), field(changed, name))
+				escaped := strings.NewReplacer("~", "~0", "/", "~1").Replace(name) // as JSON Pointer requires (RFC 6901)
+				d.compare(path+"/"+escaped, field(old, name), field(changed, name))
 			}
 			return
 		}
@@ -113,6 +121,7 @@ func element(list []any, i int) any {
 	return absent{}
 }
 
+// encoded returns a value as JSON, or nil if it is absent.
 func encoded(value any) json.RawMessage {
 	if _, none := value.(absent); none {
 		return nil
@@ -120,7 +129,7 @@ func encoded(value any) json.RawMessage {
 	var buffer bytes.Buffer
 	encoder := json.NewEncoder(&buffer)
 	encoder.SetEscapeHTML(false)
-	if encoder.Encode(value) != nil { // what was decoded can be encoded
+	if encoder.Encode(value) != nil { // this cannot happen, because the value was decoded from JSON
 		return nil
 	}
 	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))

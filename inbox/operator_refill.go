@@ -1,23 +1,26 @@
 package inbox
 
+// A refill copies events into a consumer's inbox, for example because the consumer has missed them. Package ledger finds the
+// events. This file stores them as parked or blocked, so that a Subscriber delivers them. operator_refill_transaction.go has the
+// steps.
+//
+// The events of one key can come in several calls and in any order, and must still be handled in order. Three terms serve that:
+//
+//   - An event's place is its number in the order of the refill. A key's refilled events wait in the order of their places.
+//   - A hold keeps the key's first event from becoming due, because a later call may bring an event with an earlier place. The hold
+//     expires by itself, so a refill that crashes does not block the key for ever.
+//   - A key is complete once the caller has refilled all its events. That ends its hold.
+
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"database/sql"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/lib/pq"
-
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/columns"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -38,7 +41,8 @@ var (
 	refillWaitingSQL string
 )
 
-// Only refillHandledSQL names the column handled_before, because a peer's tables may lack it.
+// refill.sql has two forms. Only a refill of handled events names the column handled_before, because another service's inbox may be
+// older and lack it.
 var (
 	refillSQL        = strings.ReplaceAll(refillTemplate, "{{handled_before}}", "")
 	refillHandledSQL = strings.ReplaceAll(refillTemplate, "{{handled_before}}", ", handled_before")
@@ -61,9 +65,14 @@ func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Dura
 	return s.refillOne(ctx, e, place, hold, replaced{})
 }
 
+// refillOne refills one event through settle, which can also store an event that the database's encoding refuses. old says whether
+// an existing row of the event is replaced.
 func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, old replaced) (Outcome, error) {
 	return s.settle(ctx, e, "refill", func(tx *sql.Tx, e Event) (Outcome, error) {
-		r := refilling{Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place}, hold: hold, holdKeyless: true, replaced: old}
+		r := refilling{
+			Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place},
+			hold: hold, holdKeyless: true, replaced: old,
+		}
 		err := shortTx.Apply(ctx, tx)
 		if err == nil {
 			err = r.run(ctx, tx)
@@ -82,11 +91,12 @@ func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.D
 
 // RefillAll is for Millrace's own packages.
 //
-// It does what Refill does for many events of a consumer and a topic, each with its place, in one transaction. An event without a
-// key is due at once. It then ends the hold of the complete keys, and returns how many events had no row.
+// It does what Refill does for many events of a consumer and a topic, in one transaction. places has the place of each event. An
+// event without a key is due at once. complete lists the record keys whose events are now all refilled, and RefillAll ends their
+// holds. It returns how many events it has added, which leaves out those that had a row.
 func (s *Store) RefillAll(ctx context.Context, consumer, topic string, events []Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
 	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete}
-	return r.all(ctx)
+	return r.runWithRetries(ctx)
 }
 
 // RefillSkipped is for Millrace's own packages.
@@ -94,216 +104,7 @@ func (s *Store) RefillAll(ctx context.Context, consumer, topic string, events []
 // It does what RefillAll does, and also replaces the rows that say that an event was skipped.
 func (s *Store) RefillSkipped(ctx context.Context, consumer, topic string, events []Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
 	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, replaced: replaced{skipped: true}}
-	return r.all(ctx)
-}
-
-func (r *refilling) all(ctx context.Context) (added int, err error) {
-	if len(r.places) != len(r.events) {
-		return 0, fmt.Errorf("inbox: refill: %d places for %d events", len(r.places), len(r.events))
-	}
-	for repeats := 0; ; repeats++ { // a consumer that handles one of the keys takes its locks in another order
-		err = shortTx.Run(ctx, r.db, func(tx *sql.Tx) error { return r.run(ctx, tx) })
-		if err == nil || !failure.LostRace(err) || repeats == maxRepeats || !pauseBeforeRepeat(ctx, repeats) {
-			break
-		}
-	}
-	switch {
-	case err == nil:
-		return len(r.stored), nil
-	case postgres.Unencodable(err) && len(r.events) > 0:
-		return r.oneByOne(ctx)
-	}
-	return 0, infrastructure("refill", err)
-}
-
-// refilling is one transaction that refills events.
-type refilling struct {
-	*Store
-	consumer, topic string
-	events          []Event
-	places          []int64
-	hold            time.Duration
-	holdKeyless     bool
-	complete        [][]byte // record keys
-	replaced
-
-	stored map[string]string // the result: the states of the added events, by id
-}
-
-// replaced says which rows a refill replaces. The zero value replaces none.
-type replaced struct {
-	skipped bool
-	handled *period // in which their events took effect
-}
-
-// refillRow is an event as refill.sql takes it.
-type refillRow struct {
-	ID        string          `json:"id"`
-	Partition any             `json:"partition"`
-	Offset    any             `json:"offset"`
-	Time      any             `json:"time"`
-	Hash      []byte          `json:"hash"`
-	Key       []byte          `json:"key"`
-	Payload   []byte          `json:"payload"`
-	Headers   json.RawMessage `json:"headers"`
-	KeyHash   []byte          `json:"key_hash"`
-	Place     int64           `json:"place"`
-	Free      bool            `json:"free"`  // no event of its key was waiting
-	First     bool            `json:"first"` // of a free key
-	Held      bool            `json:"held"`
-
-	HandledBefore time.Time `json:"handled_before,omitzero"`
-}
-
-func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
-	rows, err := r.rows()
-	if err != nil {
-		return err
-	}
-	hashes, complete := r.keys(rows)
-	free, err := postgres.Collect(ctx, tx, func(hash *string) []any { return []any{hash} }, r.query(refillKeysSQL), r.consumer, r.topic, hashes)
-	if err != nil {
-		return err
-	}
-	if r.handled != nil {
-		if rows, err = r.reopen(ctx, tx, rows); err != nil {
-			return err
-		}
-	}
-	markFree(rows, free)
-	if err := r.insert(ctx, tx, rows); err != nil {
-		return err
-	}
-	if err := r.move(ctx, tx, rows); err != nil {
-		return err
-	}
-	_, err = tx.ExecContext(ctx, r.query(refillFirstSQL), r.consumer, r.topic, r.hold.Milliseconds(), hashes, complete)
-	return err
-}
-
-// rows returns the events in the order of their places.
-func (r *refilling) rows() ([]refillRow, error) {
-	rows := make([]refillRow, len(r.events))
-	for i, e := range r.events {
-		e.Consumer, e.handledAgain = r.consumer, r.handled != nil
-		headers, err := e.storedHeaders()
-		if err := errors.Join(err, e.Validate()); err != nil {
-			return nil, err
-		}
-		at, hash := e.coordinates(), sha256.Sum256(e.Payload)
-		rows[i] = refillRow{
-			ID: e.ID, Partition: at[1], Offset: at[2], Time: at[3], Hash: hash[:], Key: e.Delivery.Key, Payload: e.Payload, Headers: headers,
-			KeyHash: r.keyHashOf(e), Place: r.places[i],
-		}
-		if string(e.Delivery.Key) == columns.NoKey { // it only orders the event
-			rows[i].Key = nil
-		}
-		rows[i].Held = rows[i].KeyHash != nil || r.holdKeyless
-	}
-	slices.SortStableFunc(rows, func(a, b refillRow) int { return cmp.Compare(a.Place, b.Place) })
-	return rows, nil
-}
-
-// keys returns the distinct hashes of all keys, and for each whether it is complete.
-func (r *refilling) keys(rows []refillRow) (hashes pq.ByteaArray, complete pq.BoolArray) {
-	hashes, complete = pq.ByteaArray{}, pq.BoolArray{}
-	listed := map[string]bool{}
-	list := func(hash []byte, isComplete bool) {
-		if hash != nil && !listed[string(hash)] {
-			listed[string(hash)], hashes, complete = true, append(hashes, hash), append(complete, isComplete)
-		}
-	}
-	for _, key := range r.complete {
-		list(Event{Delivery: event.Delivery{Key: key}}.keyHash(), true)
-	}
-	for _, row := range rows {
-		list(row.KeyHash, false)
-	}
-	return hashes, complete
-}
-
-// markFree marks the rows whose keys had no waiting event, and the first row of each such key.
-func markFree(rows []refillRow, free []string) {
-	first := make(map[string]bool, len(free))
-	for _, hash := range free {
-		first[hash] = true
-	}
-	for i := range rows {
-		row := &rows[i]
-		if row.KeyHash == nil {
-			row.Free, row.First = true, true
-		} else if row.First, row.Free = first[string(row.KeyHash)]; row.First {
-			first[string(row.KeyHash)] = false
-		}
-	}
-}
-
-func (r *refilling) insert(ctx context.Context, tx *sql.Tx, rows []refillRow) error {
-	document, err := json.Marshal(rows)
-	if err != nil {
-		return err
-	}
-	statement := refillSQL
-	switch {
-	case r.handled != nil:
-		statement = refillHandledSQL
-	case r.skipped:
-		if _, err := tx.ExecContext(ctx, r.query(unskipSQL), r.consumer, idsOf(rows)); err != nil {
-			return err
-		}
-	}
-	r.stored = make(map[string]string, len(rows))
-	return postgres.Each(ctx, tx, r.query(statement), []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}, func(scan postgres.Scan) error {
-		var id, state string
-		err := scan(&id, &state)
-		r.stored[id] = state
-		return err
-	})
-}
-
-func idsOf(rows []refillRow) pq.StringArray {
-	ids := make(pq.StringArray, len(rows))
-	for i, row := range rows {
-		ids[i] = row.ID
-	}
-	return ids
-}
-
-// move gives their places to the events that had a row. They may be blocked behind later events.
-func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) error {
-	var ids pq.StringArray
-	var places pq.Int64Array
-	for _, row := range rows {
-		if r.stored[row.ID] == "" && row.KeyHash != nil {
-			ids, places = append(ids, row.ID), append(places, row.Place)
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	_, err := tx.ExecContext(ctx, r.query(refillMoveSQL), r.consumer, r.topic, ids, places)
-	return err
-}
-
-// oneByOne uses Refill, which knows what to do if the database's encoding lacks a character.
-func (r *refilling) oneByOne(ctx context.Context) (added int, err error) {
-	for i, e := range r.events {
-		e.Consumer = r.consumer
-		e.Delivery.Topic = r.topic
-		hold := r.hold
-		if r.keyHashOf(e) == nil {
-			hold = 0
-		}
-		outcome, err := r.refillOne(ctx, e, r.places[i], hold, r.replaced)
-		if err != nil {
-			return added, err
-		}
-		if outcome != Duplicate {
-			added++
-		}
-	}
-	_, err = r.RefillAll(ctx, r.consumer, r.topic, nil, nil, r.hold, r.complete)
-	return added, err
+	return r.runWithRetries(ctx)
 }
 
 // ReleaseRefilled is for Millrace's own packages.

@@ -1,5 +1,12 @@
 package inbox
 
+// A replay gives dead letters to their consumer again, by making their rows parked. Store.Replay does that for one event. For many
+// events, a replay is a job:
+//
+//   - This file has the request, and the previews that show an operator what the job would do.
+//   - operator_replay_job.go stores the job with its list of events, and reports its progress.
+//   - operator_replayer.go finds jobs and takes their leases. operator_replay_run.go works through one job.
+
 import (
 	"cmp"
 	"context"
@@ -42,6 +49,7 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	if replayed {
 		return nil
 	}
+	// Nothing was changed. Read the row to say why.
 	d, err := s.Show(ctx, consumer, eventID)
 	if err != nil {
 		return err
@@ -49,15 +57,20 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	return fmt.Errorf("inbox: replay: %w: it is %s", ErrNotDead, d.State)
 }
 
-// replay changes a dead event to parked or blocked. It returns false if the event is not dead. Without a job, replayID is "".
+// replay changes a dead letter to parked, or to blocked if its key has waiting events. It returns false if the event is not dead.
+// replayID names the job, and is empty without one.
 func (s *Store) replay(ctx context.Context, db postgres.Executor, r Ref, by By, replayID string) (replayed bool, err error) {
-	for dead := true; dead && !replayed; {
+	for {
+		var dead bool
 		err := postgres.QueryRow(ctx, db, s.query(replaySQL), r.Consumer, r.EventID, by.Actor, by.Reason, replayID).Scan(&dead, &replayed)
 		if err != nil {
 			return false, err
 		}
+		if replayed || !dead {
+			return replayed, nil
+		}
+		// Another transaction has just created or deleted the row of the event's key. The next statement sees that.
 	}
-	return replayed, nil
 }
 
 const (
@@ -110,7 +123,8 @@ func (r ReplayRequest) Validate() error {
 	if !postgres.IsText(r.Override) {
 		errs = append(errs, errors.New("Override has a NUL byte or invalid UTF-8"))
 	}
-	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) { // NaN, too
+	// The next two ranges are negated as a whole, so that they refuse NaN too.
+	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) {
 		errs = append(errs, fmt.Errorf("PerSecond %g is not between 0 and 1000000", r.PerSecond))
 	}
 	if !(r.MaxErrorRatio >= 0 && r.MaxErrorRatio <= 1) {
@@ -120,7 +134,7 @@ func (r ReplayRequest) Validate() error {
 	return errors.Join(errs...)
 }
 
-// arguments are $1 to $17 of replay_pick.sql.
+// arguments returns $1 to $17 of replay_pick.sql. That file selects the events, and every preview appends its own query to it.
 func (r ReplayRequest) arguments() []any {
 	return append(r.Selection.arguments(), r.DedupWindow.Milliseconds(), r.MaxReplays, r.Override != "")
 }
@@ -145,10 +159,10 @@ func (r ReplayRequest) record() (string, error) {
 		record["until"] = r.Filter.Until.UTC()
 	}
 	if r.Filter.Error != "" || r.Filter.Pattern != "" {
-		record["by_error"] = true // the text may have personal data
+		record["by_error"] = true // the text itself is not stored, because it may have personal data
 	}
 	if r.Filter.Key != "" {
-		record["by_key"] = true // a key may be personal data, or no text
+		record["by_key"] = true // the key itself is not stored, because it may be personal data, or not text
 	}
 	if r.Events != nil {
 		record["named"] = len(r.Events)
@@ -178,7 +192,8 @@ var (
 	replayCallsSQL string
 )
 
-// replayErrorsSQL continues replay_pick.sql.
+// replayErrorsSQL is appended to replay_pick.sql. It returns the errors of the events that would be replayed, as countErrors needs
+// them.
 const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), coalesce(last_error, '') from picked where refusal is null`
 
 // ReplayPlan is what BeginReplay would do.
@@ -186,7 +201,7 @@ type ReplayPlan struct {
 	Count   int           // events that would be replayed
 	Parts   []ReplayPart  // counts of all selected events
 	Refused []ReplayEvent // the first 1000 events that would be skipped
-	Errors  []ErrorCount  // of the events that would be replayed
+	Errors  []ErrorCount  // the last errors of the events that would be replayed
 }
 
 // ReplayPart counts the selected events that share a consumer, topic, state and reason for refusal.
@@ -206,7 +221,8 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 	}
 	var plan ReplayPlan
 	args := request.arguments()
-	var counting errgroup.Group // each statement reads every selected event
+	// Each of the two statements reads every selected event, so they run at the same time.
+	var counting errgroup.Group
 	counting.Go(func() (err error) {
 		plan.Errors, err = s.countErrors(ctx, s.filtered(replayPickSQL+replayErrorsSQL, StateDead), args)
 		return err

@@ -1,5 +1,9 @@
 package inbox
 
+// This file stores a replay of many events as a job, and reports on it. The table replay has a row for the job, and replay_event
+// has one for each of its events. A Replayer later releases the events: it makes each dead letter parked, so that its consumer gets
+// it. An event's result goes from waiting to released, and then to done, failed or skipped.
+
 import (
 	"context"
 	"database/sql"
@@ -38,8 +42,8 @@ var (
 // ReplayJob describes a replay and its progress. The selection of events is frozen when the replay begins.
 type ReplayJob struct {
 	ID            string
-	State         string          // running; stopped: see StopReason; done: every event has a result, or it was cancelled
-	Selection     json.RawMessage // what was asked for
+	State         string          // "running", "stopped" (see StopReason), or "done" once every event has a result or it was cancelled
+	Selection     json.RawMessage // the request's filter and limits
 	By            By
 	Override      string
 	PerSecond     float64
@@ -77,7 +81,7 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 			request.PerSecond, request.MaxErrorRatio); err != nil {
 			return err
 		}
-		var picked, count int
+		var picked, count int // the selected events, and those of them that are not refused
 		row := tx.QueryRowContext(ctx, s.filtered(replayPickSQL+replayFreezeSQL, StateDead), append(request.arguments(), id)...)
 		if err := row.Scan(&picked, &count); err != nil {
 			return err
@@ -93,7 +97,8 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 	if err != nil {
 		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
 	}
-	ctx, cancel := postgres.Settling(ctx) // without the id, the caller could not stop the replay
+	// Read the job even if ctx has ended. The replay exists now, and without its id the caller could not stop it.
+	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
 	return s.ReplayJob(ctx, id)
 }
@@ -102,8 +107,8 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 	var j ReplayJob
 	var selection string
-	err := ErrNotFound
-	if parsed, bad := uuid.Parse(id); bad == nil {
+	err := ErrNotFound // an id that is no UUID names no replay
+	if parsed, parseErr := uuid.Parse(id); parseErr == nil {
 		err = postgres.QueryRow(ctx, s.db, s.query(replayReportSQL), parsed.String()).Scan(
 			&j.ID, &j.State, &selection, &j.By.Actor, &j.By.Reason, &j.Override, &j.PerSecond, &j.MaxErrorRatio,
 			&j.StopReason, &j.Driven, &j.CreatedAt, &j.UpdatedAt,
@@ -115,7 +120,8 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 	if err != nil {
 		return ReplayJob{}, fmt.Errorf("inbox: replay %s: %w", id, err)
 	}
-	j.Selection, j.CreatedAt, j.UpdatedAt = json.RawMessage(selection), j.CreatedAt.UTC(), j.UpdatedAt.UTC()
+	j.Selection = json.RawMessage(selection)
+	j.CreatedAt, j.UpdatedAt = j.CreatedAt.UTC(), j.UpdatedAt.UTC()
 	return j, nil
 }
 
@@ -140,10 +146,10 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 // ResumeReplay continues a replay that has stopped or waits for a consumer's pause, and frees its lease. The count of failures starts
 // again at zero. If maxErrorRatio is not nil, it replaces the limit. The errors are ErrNotFound and ErrNotStopped.
 func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio *float64, by By) error {
-	ratio := -1.0
+	ratio := -1.0 // with a negative ratio, the statement keeps the present limit
 	if maxErrorRatio != nil {
 		ratio = *maxErrorRatio
-		if !(ratio >= 0 && ratio <= 1) {
+		if !(ratio >= 0 && ratio <= 1) { // this also refuses NaN
 			return fmt.Errorf("inbox: resume replay: the error ratio %g is not between 0 and 1", ratio)
 		}
 	}

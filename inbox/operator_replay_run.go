@@ -1,5 +1,14 @@
 package inbox
 
+// This file works through the events of one replay. It runs no handler. It only releases each event, which makes the dead letter
+// parked, and later reads from the inbox row what the consumer has made of it. An event passes these steps:
+//
+//	waiting    It is not released yet.
+//	in flight  It is released, and has no result yet. MaxInFlight limits these events.
+//	delayed    The consumer has parked it again, or it is blocked behind such an event. Its result may take hours, so it no
+//	           longer counts as in flight. Most events skip this step.
+//	finished   It is done, has failed, or was skipped.
+
 import (
 	"context"
 	"database/sql"
@@ -19,7 +28,8 @@ import (
 const (
 	// replayPage is how many events of a replay are read at once.
 	replayPage = 500
-	// delayedPage is how many delayed events one look for results covers. They take turns, so their number does not raise its cost.
+	// delayedPage is how many delayed events one query for results includes. The others follow in later queries, so a large number of
+	// them does not make a query slower.
 	delayedPage = 100
 )
 
@@ -40,40 +50,46 @@ var (
 	replayCollectSQL string
 )
 
+// replayInFlightSQL returns the events of a replay that are released and have no result.
 const replayInFlightSQL = `select n from {{schema}}.replay_event where replay_id = $1::uuid and result = 'released'`
 
 // errNotSelected means that an event has changed since the selection was frozen.
 var errNotSelected = errors.New("not what was selected")
 
-// replayRun drives one replay while this process has its lease.
+// replayRun drives one replay while this process has its lease. It names each event by its number in the replay, ReplayEvent.N.
 type replayRun struct {
 	store  *Store
 	config ReplayerConfig
 	id     string
 	lease  *lease.Row
 
-	by           By
-	perSecond    float64
-	done, failed int64 // since it began or was resumed
-	maxRatio     float64
-	minResults   int64
+	// start reads these settings from the replay's row.
+	by         By
+	perSecond  float64
+	maxRatio   float64
+	minResults int64
 
-	read      int64 // the last event that was read
-	readAll   bool  // there are no more
-	waiting   []replayItem
-	inFlight  map[int64]bool
-	delayed   []int64        // released events whose result needs a later round; they are not in flight
-	failing   map[int64]bool // the delayed events that count as failed until they have a result
-	next      time.Time      // when the next one may be released
-	collected time.Time
-	checked   time.Time
-	paused    []string // consumers whose events wait
+	// These fields say how far the events are.
+	waiting      []replayItem // the next events to release, up to replayPage
+	lastRead     int64        // the next page of waiting events begins after this one
+	readAll      bool         // there is no further page
+	inFlight     map[int64]bool
+	delayed      []int64
+	failing      map[int64]bool // the delayed events that count as failed until they have a result
+	done, failed int64          // the results since the replay began or was resumed
+
+	// These fields set the pace.
+	nextRelease time.Time // when the rate allows the next event
+	collected   time.Time // when collect last looked for results
+	checked     time.Time // when check last asked the database
+	paused      []string  // the consumers that were paused after the replay began or was resumed; their events must wait
 }
 
+// replayItem is an event that waits for its release.
 type replayItem struct {
 	n int64
 	Ref
-	deaths int
+	deaths int // when it was selected; another number shows that somebody else has replayed it since
 }
 
 // run drives the replay and returns its next state. For the state "stopped" it also returns the reason.
@@ -106,20 +122,24 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 			}
 		}
 		switch {
-		case len(r.inFlight) > 0:
+		case len(r.inFlight) > 0: // even a replay that must stop first waits for these results
 		case reason != "":
 			return "stopped", reason, nil
-		case r.readAll && len(r.waiting) == 0 && len(r.delayed) == 0:
+		case r.allReleased() && len(r.delayed) == 0:
 			return "done", "", nil
 		}
-		timer.Reset(r.pause(reason != ""))
+		timer.Reset(r.sleepTime(reason != ""))
 	}
 }
 
-// start reads the replay's settings, and the events that earlier holders of the lease released.
+// allReleased reports whether no event waits for its release any more.
+func (r *replayRun) allReleased() bool { return r.readAll && len(r.waiting) == 0 }
+
+// start reads the replay's settings and counts. It also reads the events that are still in flight from an earlier holder of the
+// lease.
 func (r *replayRun) start(ctx context.Context) error {
 	r.inFlight, r.failing = map[int64]bool{}, map[int64]bool{}
-	r.next = time.Now()
+	r.nextRelease = time.Now()
 	row := postgres.QueryRow(ctx, r.store.db, r.store.query(replayCountsSQL), r.id)
 	if err := row.Scan(&r.done, &r.failed, &r.maxRatio, &r.minResults, &r.perSecond, &r.by.Actor, &r.by.Reason); err != nil {
 		return err
@@ -131,7 +151,8 @@ func (r *replayRun) start(ctx context.Context) error {
 	return err
 }
 
-// check notices a stop also while nothing can be released, and reads which consumers are paused.
+// check reads which consumers are paused, once per PollInterval. It returns ErrReplayHeld if the lease is lost, which is also how
+// an operator's stop shows. Without check, a replay that has nothing to release would notice a stop late.
 func (r *replayRun) check(ctx context.Context) error {
 	if time.Since(r.checked) < r.config.PollInterval {
 		return nil
@@ -144,9 +165,11 @@ func (r *replayRun) check(ctx context.Context) error {
 	return err
 }
 
-// collect records the results of released events. An event that waits for a later round leaves room for the next one.
+// collect records the results of released events, once per PollInterval. It asks for all events in flight, and for one page of the
+// delayed ones. An event in flight that needs a later round becomes delayed, which makes room for the next event.
 func (r *replayRun) collect(ctx context.Context) error {
-	if len(r.inFlight)+len(r.delayed) == 0 || time.Since(r.collected) < r.config.PollInterval {
+	noneReleased := len(r.inFlight)+len(r.delayed) == 0
+	if noneReleased || time.Since(r.collected) < r.config.PollInterval {
 		return nil
 	}
 	r.collected = time.Now()
@@ -154,7 +177,7 @@ func (r *replayRun) collect(ctx context.Context) error {
 	numbers := append(slices.Collect(maps.Keys(r.inFlight)), page...)
 	type result struct {
 		n    int64
-		what string
+		what string // "done", "failed" or "skipped"; for a delayed event, "failing" if it has failed a round, and else "waits"
 	}
 	results, err := postgres.Collect(ctx, r.store.db, func(e *result) []any { return []any{&e.n, &e.what} },
 		r.store.query(replayCollectSQL), r.id, pq.Array(numbers))
@@ -178,7 +201,9 @@ func (r *replayRun) collect(ctx context.Context) error {
 		}
 		delete(r.inFlight, e.n)
 	}
-	r.delayed = append(r.delayed[len(page):], slices.DeleteFunc(page, func(n int64) bool { return finished[n] })...)
+	// Move the page's unfinished events to the end, so that the next call asks for others.
+	unfinished := slices.DeleteFunc(page, func(n int64) bool { return finished[n] })
+	r.delayed = append(r.delayed[len(page):], unfinished...)
 	return nil
 }
 
@@ -186,7 +211,9 @@ func (r *replayRun) collect(ctx context.Context) error {
 func (r *replayRun) tooManyFailed() string {
 	failed := r.failed + int64(len(r.failing))
 	all := r.done + failed
-	if all < r.minResults || float64(failed) <= r.maxRatio*float64(all) {
+	tooFewResults := all < r.minResults
+	withinLimit := float64(failed) <= r.maxRatio*float64(all)
+	if tooFewResults || withinLimit {
 		return ""
 	}
 	return fmt.Sprintf("%d of %d events failed again, more than the share of %g", failed, all, r.maxRatio)
@@ -196,18 +223,21 @@ func (r *replayRun) tooManyFailed() string {
 func (r *replayRun) releaseSome(ctx context.Context) error {
 	for len(r.inFlight) < r.config.MaxInFlight {
 		now := time.Now()
-		if now.Before(r.next) || r.lease.Age() > r.config.Lease/2 {
+		if now.Before(r.nextRelease) {
 			return nil
 		}
-		if len(r.inFlight) > 0 && now.Sub(r.collected) > 2*r.config.PollInterval {
-			return nil // there may be results by now
+		// At a high rate, this loop could run for long. It returns in time for run to renew the lease and to collect results.
+		mustRenew := r.lease.Age() > r.config.Lease/2
+		mustCollect := len(r.inFlight) > 0 && now.Sub(r.collected) > 2*r.config.PollInterval
+		if mustRenew || mustCollect {
+			return nil
 		}
-		item, err := r.first(ctx)
+		item, err := r.peek(ctx)
 		if err != nil || item == nil {
 			return err
 		}
-		if slices.Contains(r.paused, item.Consumer) {
-			r.next = now.Add(r.config.PollInterval)
+		if slices.Contains(r.paused, item.Consumer) { // all later events wait too, to keep the replay's order
+			r.nextRelease = now.Add(r.config.PollInterval)
 			return nil
 		}
 		released, err := r.release(ctx, *item)
@@ -218,12 +248,13 @@ func (r *replayRun) releaseSome(ctx context.Context) error {
 		if !released {
 			continue
 		}
-		if len(r.inFlight) == 0 {
+		if len(r.inFlight) == 0 { // the wait for results begins with this event
 			r.collected = now
 		}
 		r.inFlight[item.n] = true
-		if r.next = r.next.Add(r.interval()); r.next.Before(now) {
-			r.next = now
+		r.nextRelease = r.nextRelease.Add(r.interval())
+		if r.nextRelease.Before(now) { // do not make up for lost time with a burst
+			r.nextRelease = now
 		}
 	}
 	return nil
@@ -234,12 +265,13 @@ func (r *replayRun) interval() time.Duration {
 	return time.Duration(float64(time.Second) / r.perSecond)
 }
 
-// first returns the next event to release, or nil if there is none.
-func (r *replayRun) first(ctx context.Context) (*replayItem, error) {
+// peek returns the next event to release, or nil if there is none. The event stays in r.waiting. If that is empty, peek reads the
+// next page.
+func (r *replayRun) peek(ctx context.Context) (*replayItem, error) {
 	if len(r.waiting) == 0 && !r.readAll {
 		page, err := postgres.Collect(ctx, r.store.db, func(i *replayItem) []any {
 			return []any{&i.n, &i.Consumer, &i.EventID, &i.deaths}
-		}, r.store.query(replayNextSQL), r.id, r.read, replayPage)
+		}, r.store.query(replayNextSQL), r.id, r.lastRead, replayPage)
 		if err != nil {
 			return nil, err
 		}
@@ -248,11 +280,12 @@ func (r *replayRun) first(ctx context.Context) (*replayItem, error) {
 	if len(r.waiting) == 0 {
 		return nil, nil
 	}
-	r.read = r.waiting[0].n
+	r.lastRead = r.waiting[0].n
 	return &r.waiting[0], nil
 }
 
-// release makes an event due for its consumer, or records why it is skipped. Both need the lease.
+// release makes a dead letter parked for its consumer, and returns true. If the event has changed since it was selected, release
+// records it as skipped, and returns false. Both statements check the lease, so a process that has lost it changes nothing.
 func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) {
 	err := r.store.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		replayed, err := r.store.replay(ctx, tx, item.Ref, r.by, r.id)
@@ -263,7 +296,7 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 			return errNotSelected
 		}
 		n, err := postgres.Affected(tx.ExecContext(ctx, r.store.query(replayReleasedSQL), r.id, item.n, item.Consumer, item.EventID, item.deaths, r.lease.Until))
-		if err == nil && n == 0 {
+		if err == nil && n == 0 { // the event has died again since its selection, or the lease is lost; the error rolls the replay back
 			err = errNotSelected
 		}
 		return err
@@ -279,11 +312,12 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 	return false, err
 }
 
-// pause returns how long to wait for the next release or for results.
-func (r *replayRun) pause(stopping bool) time.Duration {
+// sleepTime returns how long run waits before its next pass: until the next release is allowed, or else for PollInterval.
+func (r *replayRun) sleepTime(stopping bool) time.Duration {
 	until := r.config.PollInterval
-	if !stopping && len(r.inFlight) < r.config.MaxInFlight && (len(r.waiting) > 0 || !r.readAll) {
-		until = min(until, time.Until(r.next))
+	hasRoom := len(r.inFlight) < r.config.MaxInFlight
+	if !stopping && hasRoom && !r.allReleased() {
+		until = min(until, time.Until(r.nextRelease))
 	}
 	return max(until, time.Millisecond)
 }

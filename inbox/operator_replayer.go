@@ -1,5 +1,8 @@
 package inbox
 
+// To drive a replay is to work through its events, which operator_replay_run.go does. This file finds the replays that no process
+// drives, and holds the lease that keeps other processes away meanwhile.
+
 import (
 	"cmp"
 	"context"
@@ -80,17 +83,19 @@ func (r *Replayer) Close() error {
 	return nil
 }
 
+// run searches for replays with a free lease once per SearchInterval, and drives each on a goroutine of its own.
 func (r *Replayer) run(ctx context.Context) {
 	var (
 		driving sync.WaitGroup
 		mu      sync.Mutex
-		driven  = map[string]bool{}
+		driven  = map[string]bool{} // the ids of the replays that have a goroutine; mu guards it
 		failing outage.Log
 	)
 	defer driving.Wait()
 	ticker := time.NewTicker(r.config.SearchInterval)
 	defer ticker.Stop()
 	for {
+		// Attend ends the query if the database stops answering.
 		ids, err := postgres.Attend(ctx, func(ctx context.Context) ([]string, error) {
 			return postgres.Collect(ctx, r.store.db, func(id *string) []any { return []any{id} }, r.store.query(replayUnfinishedSQL), maxDriven)
 		}, r.store.db)
@@ -107,7 +112,7 @@ func (r *Replayer) run(ctx context.Context) {
 			driven[id] = true
 			mu.Unlock()
 			driving.Go(func() {
-				r.attend(ctx, id)
+				r.driveAndLog(ctx, id)
 				mu.Lock()
 				delete(driven, id)
 				mu.Unlock()
@@ -121,13 +126,13 @@ func (r *Replayer) run(ctx context.Context) {
 	}
 }
 
-// attend drives one replay for Run. It logs the result, because no caller receives it.
-func (r *Replayer) attend(ctx context.Context, id string) {
+// driveAndLog drives one replay for Run. It logs the result, because no caller receives it.
+func (r *Replayer) driveAndLog(ctx context.Context, id string) {
 	fields := watermill.LogFields{"replay_id": id}
 	r.logger.Info("Replay is taken up", fields)
 	job, err := r.Drive(ctx, id)
 	switch {
-	case ctx.Err() != nil, errors.Is(err, ErrReplayHeld):
+	case ctx.Err() != nil, errors.Is(err, ErrReplayHeld): // another process continues the replay
 	case job.StoppedBy != "":
 		r.logger.Info("Replay is ended by an operator", fields.Add(watermill.LogFields{"actor": job.StoppedBy, "state": job.State}))
 	case errors.Is(err, ErrReplayStopped):
@@ -152,6 +157,7 @@ func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
 	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
 }
 
+// driveAndRead drives a replay if it is running, and returns the replay as it is afterwards.
 func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, error) {
 	job, err := r.store.ReplayJob(ctx, id)
 	if err != nil {
@@ -159,14 +165,17 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 	}
 	if job.State == "running" {
 		err = r.drive(ctx, job.ID)
-		reading, cancel := postgres.Settling(ctx)
+		reading, cancel := postgres.Settling(ctx) // the caller gets the latest counts even if ctx has ended
 		defer cancel()
 		read, readErr := r.store.ReplayJob(reading, job.ID)
 		if readErr != nil {
 			return job, errors.Join(err, readErr)
 		}
-		if job = read; job.State != "running" && errors.Is(err, ErrReplayHeld) {
-			err = nil // a stop takes the lease away
+		job = read
+		// An operator's stop takes the lease away, so to drive it looks as if another process had the replay.
+		endedByOperator := job.State != "running" && errors.Is(err, ErrReplayHeld)
+		if endedByOperator {
+			err = nil
 		}
 	}
 	if err == nil && job.State == "stopped" {
@@ -194,10 +203,12 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 	if err != nil && ctx.Err() != nil {
 		err = ctx.Err() // lib/pq has an error of its own for a cancelled statement
 	}
+	// Store the new state and give the lease back even if ctx has ended, so that another process can continue at once.
 	settling, cancel := postgres.Settling(ctx)
 	defer cancel()
 	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, r.store.query(replayEndSQL), id, run.lease.Until, state, reason))
-	if endErr == nil && n == 0 && err == nil {
+	leaseLost := endErr == nil && n == 0
+	if leaseLost && err == nil {
 		endErr = ErrReplayHeld
 	}
 	return errors.Join(err, endErr)

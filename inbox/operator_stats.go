@@ -1,5 +1,8 @@
 package inbox
 
+// This file counts the inbox for an operator: all rows by consumer and state (Stats), failed events by their kind of error
+// (Groups), and waiting events by their key (Keys).
+
 import (
 	"cmp"
 	"context"
@@ -21,7 +24,7 @@ var (
 // Stats has the counts of the whole inbox.
 type Stats struct {
 	Rows       int64           `json:"rows"`
-	Oldest     *time.Time      `json:"oldest"`     // nil = there is none
+	Oldest     *time.Time      `json:"oldest"`     // when the oldest row was written; nil if the inbox is empty
 	Suppressed int64           `json:"suppressed"` // deliveries that were acknowledged as duplicates
 	Mismatches int64           `json:"mismatches"` // deliveries of a known event_id with another body
 	Consumers  []ConsumerStats `json:"consumers"`
@@ -49,7 +52,12 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
-	duplicates, err := postgres.Collect(ctx, s.db, func(r *row) []any { return []any{&r.consumer, &r.state, &r.rows} }, s.query(statsDuplicatesSQL))
+	type deliveries struct {
+		consumer string
+		kind     string // "duplicate" or "mismatch"
+		count    int64
+	}
+	duplicates, err := postgres.Collect(ctx, s.db, func(d *deliveries) []any { return []any{&d.consumer, &d.kind, &d.count} }, s.query(statsDuplicatesSQL))
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
@@ -57,13 +65,15 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
-	stats, places := Stats{Consumers: []ConsumerStats{}}, map[string]int{}
+	stats := Stats{Consumers: []ConsumerStats{}}
+	indexes := map[string]int{}
+	// consumer returns a consumer's entry in stats, and adds it if it is missing.
 	consumer := func(name string) *ConsumerStats {
-		if _, ok := places[name]; !ok {
-			places[name] = len(stats.Consumers)
+		if _, ok := indexes[name]; !ok {
+			indexes[name] = len(stats.Consumers)
 			stats.Consumers = append(stats.Consumers, ConsumerStats{Consumer: name, Rows: map[string]int64{}, Oldest: map[string]time.Time{}})
 		}
-		return &stats.Consumers[places[name]]
+		return &stats.Consumers[indexes[name]]
 	}
 	for _, r := range rows {
 		oldest := r.oldest.UTC()
@@ -81,12 +91,14 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 		}
 		c.Skipped[skipped.Type] += skipped.Events
 	}
-	for _, r := range duplicates {
-		c := consumer(r.consumer)
-		if r.state == "duplicate" {
-			c.Suppressed, stats.Suppressed = r.rows, stats.Suppressed+r.rows
+	for _, d := range duplicates {
+		c := consumer(d.consumer)
+		if d.kind == "duplicate" {
+			c.Suppressed = d.count
+			stats.Suppressed += d.count
 		} else {
-			c.Mismatches, stats.Mismatches = r.rows, stats.Mismatches+r.rows
+			c.Mismatches = d.count
+			stats.Mismatches += d.count
 		}
 	}
 	return stats, nil
@@ -127,8 +139,8 @@ type Group struct {
 	Oldest      time.Time `json:"oldest"` // Oldest and Newest use each event's latest change
 	Newest      time.Time `json:"newest"`
 	ErrorClass  string    `json:"error_class"`
-	LastError   string    `json:"last_error"` // of the newest, which Example names
-	Example     string    `json:"example"`
+	LastError   string    `json:"last_error"` // the error of the newest event
+	Example     string    `json:"example"`    // the event_id of the newest event
 	Owner       string    `json:"owner"`      // all owners, separated by commas; "" = none
 	Replays     int       `json:"replays"`    // the highest number of replays in the group
 	Unassigned  int64     `json:"unassigned"` // events without an owner
