@@ -45,7 +45,7 @@ func (t *sharedTx) apply(taken []*member) error {
 			return err
 		}
 	}
-	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect
+	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect // see Batch.notePace
 	return nil
 }
 
@@ -56,10 +56,10 @@ func (t *sharedTx) runEffect(m *member) error {
 	m.begun = true
 	result := m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx})
 	queued, err := t.afterEffect(run, result)
-	// If the transaction is over, this effect is suspected of having committed or rolled back. A live pgx connection has told that
-	// through t.idle. In other cases, only the sql.Tx can tell.
-	askTx := t.pgxConn == nil || t.ctx.Err() != nil
-	if t.idle || askTx && postgres.Done(t.tx) {
+	// If the transaction is over now, this effect is suspected of having committed or rolled back. pgx reports that in t.idle. With
+	// another driver, or if the transaction was cancelled, postgres.Done must ask the sql.Tx.
+	idleIsUnreliable := t.pgxConn == nil || t.ctx.Err() != nil
+	if t.idle || idleIsUnreliable && postgres.Done(t.tx) {
 		t.culprit = m
 	}
 	if t.savepoints && !run.deserted {
@@ -106,30 +106,33 @@ func (t *sharedTx) endWithSavepoint(m *member, run *effectRun, queued bool, err 
 
 // undoEffect rolls back to the savepoint of an effect that has failed with err, and decides what becomes of its member.
 func (t *sharedTx) undoEffect(m *member, run *effectRun, err error) error {
-	company, state := failure.First, failure.Usable
-	if t.applied {
+	company := failure.First
+	if t.applied { // the settings or locks of an earlier effect may have caused the failure
 		company = failure.Behind
 	}
-	_, lost := t.tx.ExecContext(t.ctx, rollbackToSQL)
+	state := failure.Usable
+	_, rollbackErr := t.tx.ExecContext(t.ctx, rollbackToSQL)
 	switch {
-	case lost == nil:
+	case rollbackErr == nil:
 		m.wrote = false
-	case errors.Is(lost, sql.ErrTxDone):
+	case errors.Is(rollbackErr, sql.ErrTxDone):
 		state = failure.Ended
 	default:
 		state = failure.Lost
 	}
 	t.judge(m, run, err, company, state)
-	return t.savepointError(m, "roll back to savepoint", lost)
+	return t.savepointError(m, "roll back to savepoint", rollbackErr)
 }
 
-// savepointError wraps err, the result of releasing m's savepoint or of rolling back to it. It returns nil if err is nil. If err shows
-// that the savepoint is gone, savepointError notes that m's effect has ended the transaction.
+// savepointError wraps err, the result of releasing m's savepoint or of rolling back to it. It returns nil if err is nil. If err
+// shows that the savepoint is gone, savepointError notes that m's effect has ended the transaction.
 func (t *sharedTx) savepointError(m *member, doing string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if state := postgres.State(err); state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint {
+	state := postgres.State(err)
+	savepointGone := state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint
+	if savepointGone {
 		t.culprit, t.escaped = m, true
 	}
 	return infrastructure("batch: "+doing, err)
@@ -145,9 +148,9 @@ func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.C
 	}
 	t.lostRace = t.lostRace || failure.LostRace(err)
 	switch verdict := failure.Judge(f); verdict {
-	case failure.Again:
+	case failure.Again: // with neither error nor reason, the member joins the batch's second try
 		m.begun = false
-	case failure.AgainAlone:
+	case failure.AgainAlone: // with a reason, the member falls back to Store.Once
 		m.begun, m.reason = false, err
 	default:
 		m.err = run.explain(verdict.Explain(err))

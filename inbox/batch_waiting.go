@@ -47,7 +47,7 @@ func (b *Batch) endSingle() {
 }
 
 // hasRoom reports whether a transaction of n events may start at once, without waiting for more events. Waiting is often useless:
-// if the next event has the same key, the subscriber delivers it only after this one. Call hasRoom with b.mu held.
+// if the next event has the same key, the subscriber delivers it only after this one.
 //
 // The first three transactions always have room. A further one must be full, or have its even share of all events in progress. For
 // example, if the width is 16, and 15 transactions have 450 events, the last one needs 30. Otherwise a backlog would split into
@@ -111,8 +111,8 @@ func (b *Batch) onTimer() {
 	b.startBatches()
 }
 
-// startBatches starts every batch that is ready. If members remain, it sets a timer for the moment at which waiting alone can make
-// them ready. Otherwise the end of a transaction calls startBatches again. Call it with b.mu held.
+// startBatches starts every batch that is ready. If the remaining members only need to wait a little longer, it sets a timer. If
+// they need a transaction to end, that transaction calls startBatches again.
 func (b *Batch) startBatches() {
 	wait := cmp.Or(b.config.Wait, busyWait)
 	for len(b.waiting) > 0 && b.ready(wait) {

@@ -38,8 +38,10 @@ package inbox
 //	bury       To store an event as a dead letter. Each time counts as one death.
 //	follower   A blocked event. It waits behind the parked event of its key.
 //	release    To release a key is to make its first follower parked and due, or to unblock the key if it has none.
-//	           Only the files of replays use the word otherwise: a replay releases a dead letter to its consumer.
+//	           The public API has one more use: a replay releases a dead letter to its consumer.
 //	due        A parked event is due once its column due_at has passed.
+//	hold       A delay that keeps a refilled event from becoming due, while earlier events of its key may still arrive.
+//	wake       To wake a parked event is to end its pause early, because an event with the same error has succeeded.
 //	claim      A Subscriber's right to deliver a parked event, for a limited time. To renew a claim is to extend that time.
 //	turn       The events of one key that a Subscriber's worker delivers in a row.
 //	sweep      A Subscriber's periodic search for keys that are blocked although they have no parked event.
@@ -53,8 +55,8 @@ package inbox
 // The first three steps are enough to change how a duplicate is recognised, or how a failed event is stored.
 //
 //	1. event.go, store.go    The event that a Store is given, and the Store with its settings.
-//	2. once.go               One event takes effect once. once_transaction.go has the commit and the failures, and
-//	                         effect.go has the call of the handler.
+//	2. once.go               One event takes effect once. once_transaction.go has the commit, once_failure.go has
+//	                         the failures, and effect.go has the call of the handler.
 //	3. park.go               A failed event waits. park_release_key.go lets its followers continue, and
 //	                         park_dead_letter.go gives it up.
 //	4. subscriber.go         A parked event is delivered again. Continue with subscriber_subscription.go,
@@ -64,5 +66,5 @@ package inbox
 //	6. operator_*.go         An operator lists, corrects, discards, replays, refills and pauses. Begin with
 //	                         operator_dead_letters.go.
 //
-// Every other file adds one detail to the file whose name it extends. The longer statements are in sql/, and each begins with a
-// list of its parameters.
+// Each other file adds one detail to the group whose prefix it has. The longer statements are in sql/, and each begins with a list
+// of its parameters.

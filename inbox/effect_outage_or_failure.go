@@ -7,6 +7,7 @@ package inbox
 import (
 	"context"
 	"database/sql"
+	_ "embed"
 	"errors"
 	"fmt"
 	"net"
@@ -68,6 +69,9 @@ const answerTimeout = time.Second
 // sameTxSQL says whether the session is still in the inbox's transaction. The statement that takes an event turns the setting
 // millrace.handling on, and the end of the transaction turns it off.
 const sameTxSQL = "select current_setting('millrace.handling', true) is not distinct from 'on'"
+
+//go:embed sql/own_row.sql
+var ownRowSQL string
 
 // observe returns the facts about a failed run that are known without asking the server. It also returns err, with advice added if
 // the effect timed out while it waited for a connection.

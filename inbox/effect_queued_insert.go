@@ -82,7 +82,7 @@ func (q *queue) add(query string, args []any) error {
 
 // close stops accepting rows and reports whether any are queued. It returns err, the effect's own error. If that is nil, it returns
 // the error of Fail, or else the first error of add.
-func (q *queue) close(err error) (left bool, failure error) {
+func (q *queue) close(err error) (hasRows bool, _ error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
@@ -182,7 +182,8 @@ func nextInsert(queues []*queue) (string, []any) {
 // nextQuery chooses the query of the next statement, among those at the fronts of the queues. It prefers a query that has no rows
 // further back, because one statement can then take all its rows. Otherwise it chooses the first.
 //
-// For example, if one queue has the queries B and another has A, B, it chooses A. The two rows of B then share a statement.
+// For example, if one queue has a row of B, and another has rows of A and then B, it chooses A. The two rows of B then share a
+// statement.
 func nextQuery(queues []*queue) (first rowInsert) {
 	for _, q := range queues {
 		if len(q.groups) == 0 || q.groups[0].query == first.query {

@@ -109,7 +109,8 @@ func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Oper
 	if err != nil {
 		return nil, err
 	}
-	states, before := map[Ref]string{}, map[Ref]string{}
+	states := map[Ref]string{} // the current state of each event that has a row
+	before := map[Ref]string{} // the earlier state of each changed event
 	for _, c := range now {
 		states[c.Ref] = c.state
 	}

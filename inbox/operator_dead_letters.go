@@ -18,11 +18,11 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// DeadLetter is an inbox row as List and Show return it.
+// DeadLetter is an inbox row as List and Show return it. Despite the name, the event can be in any state.
 type DeadLetter struct {
 	Consumer string
 	EventID  string // identifies the row; Headers has the record's own event_id, if any
-	State    string // "dead"; from Show also "parked", "blocked", "done", "superseded" and "discarded"
+	State    string // "dead", "parked" or "blocked"; from Show also "done", "superseded" and "discarded"
 
 	Topic      string
 	Partition  *int32
@@ -30,25 +30,26 @@ type DeadLetter struct {
 	RecordTime *time.Time
 
 	// These fields hold the event's content, which is removed once the event is done. List omits Payload and Headers.
-	Key          []byte // nil = no key
-	Payload      []byte // nil = a tombstone
+	Key          []byte // nil if the event has no key
+	Payload      []byte // nil for a tombstone
 	PayloadBytes int64
 	Headers      map[string]string
 
 	Attempts int
-	Deaths   int
+	Deaths   int // how often the event has become a dead letter
 	Replays  int
-	DueAt    *time.Time // while parked
+	DueAt    *time.Time // when a parked event is tried next
 
 	ErrorClass string // one of the Class constants
 	FirstError string
 	LastError  string
 	Stack      string // List leaves it out
 
-	Fingerprint string // of the last error, the same for all events that failed alike; "" = none
-	Owner       string // who repairs it, "" = nobody yet
+	// Each of these fields is empty if it does not apply.
+	Fingerprint string // identifies the kind of the last error, and is the same for all events that failed alike
+	Owner       string // the person or team that repairs the event
 	CorrectedBy string // the event_id that took the place of a superseded event
-	ReplayID    string // the replay that brought it back last, "" = none
+	ReplayID    string // the latest replay that has released the event
 
 	// Only Show sets these two. Skip is SkipOpen or SkipDismissed for a skipped event, and otherwise empty. UnroutedType is the type
 	// of an event that a process had no route for: the event was skipped, or left to another process.
@@ -71,11 +72,12 @@ type DeadLetter struct {
 // columns of show.sql.
 func (d *DeadLetter) scan(scan postgres.Scan, more ...any) error {
 	var class, first, last, fingerprint, owner, correctedBy, replayID sql.NullString
-	err := scan(append([]any{
+	columns := []any{
 		&d.Consumer, &d.EventID, &d.State, &d.Topic, &d.Partition, &d.Offset, &d.RecordTime, &d.Key, &d.PayloadBytes,
 		&d.Attempts, &d.Deaths, &d.Replays, &d.DueAt, &class, &first, &last, &d.CreatedAt, &d.UpdatedAt,
 		&fingerprint, &owner, &correctedBy, &replayID, &d.EventType, &d.Tenant,
-	}, more...)...)
+	}
+	err := scan(append(columns, more...)...)
 	d.ErrorClass, d.FirstError, d.LastError = class.String, first.String, last.String
 	d.Fingerprint, d.Owner, d.CorrectedBy, d.ReplayID = fingerprint.String, owner.String, correctedBy.String, replayID.String
 	return err

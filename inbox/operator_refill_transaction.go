@@ -1,7 +1,10 @@
 package inbox
 
-// This file has the transaction that stores refilled events. refilling.run shows its steps. operator_refill.go explains the terms:
-// an event's place in the order of the refill, the hold that delays a key's first event, and a complete key, whose hold ends.
+// This file has the transaction that stores refilled events. refilling.run shows its steps.
+//
+// Each event has a place, its number in the order of the refill. A later transaction may bring an event with an earlier place, so
+// the first event of a key is held: it becomes due only after a delay. The hold ends early when the caller says that the key is
+// complete.
 
 import (
 	"cmp"
@@ -219,7 +222,8 @@ func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) erro
 	var ids pq.StringArray
 	var places pq.Int64Array
 	for _, row := range rows {
-		if r.stored[row.ID] == "" && row.KeyHash != nil {
+		hadRow := r.stored[row.ID] == ""
+		if hadRow && row.KeyHash != nil {
 			ids, places = append(ids, row.ID), append(places, row.Place)
 		}
 	}

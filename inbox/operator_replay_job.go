@@ -53,7 +53,8 @@ type ReplayJob struct {
 	CreatedAt     time.Time
 	UpdatedAt     time.Time // when it began, was resumed, stopped or was done
 
-	// These fields count events by result. Quarantined is the part of Skipped that had reached MaxReplays.
+	// These fields count events by result. Quarantined is the part of Skipped that had reached MaxReplays. It has nothing to do with
+	// the outbox's quarantine.
 	Total, Waiting, Released, Done, Failed, Skipped, Quarantined int
 	// Parked is the part of Released that its consumer has tried, and has parked for another round.
 	Parked int

@@ -89,7 +89,7 @@ type replayRun struct {
 type replayItem struct {
 	n int64
 	Ref
-	deaths int // when it was selected; another number shows that somebody else has replayed it since
+	deaths int // how often the event had died when it was selected; another number shows that somebody else has replayed it since
 }
 
 // run drives the replay and returns its next state. For the state "stopped" it also returns the reason.
@@ -296,7 +296,8 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 			return errNotSelected
 		}
 		n, err := postgres.Affected(tx.ExecContext(ctx, r.store.query(replayReleasedSQL), r.id, item.n, item.Consumer, item.EventID, item.deaths, r.lease.Until))
-		if err == nil && n == 0 { // the event has died again since its selection, or the lease is lost; the error rolls the replay back
+		// No row means that the event has died again since its selection, or that the lease is lost. The error undoes the release.
+		if err == nil && n == 0 {
 			err = errNotSelected
 		}
 		return err

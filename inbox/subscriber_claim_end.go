@@ -17,9 +17,9 @@ import (
 
 // claimEnd says when the claim on an event ends. The event is due again from then on.
 type claimEnd struct {
-	id     string        // of the event
-	number int64         // of the claim; if the row has another claim by now, nothing changes
-	delay  time.Duration // from now; 0 ends the claim at once
+	id     string        // the event's id
+	number int64         // the claim's number; if the row has another claim by now, nothing changes
+	delay  time.Duration // the time from now until the end; 0 ends the claim at once
 	logged logkeys.Event // names the event in the log
 }
 
@@ -34,8 +34,8 @@ func (s *Store) setClaimEnd(ctx context.Context, consumer string, c claimEnd) er
 	return err
 }
 
-// endClaim stores c. If the statement fails, each later poll tries again. Otherwise a short outage would stop the event's key for
-// the whole ClaimTime.
+// endClaim ends a claim after c.delay. If the statement fails, each later poll tries again. Otherwise a short outage would stop the
+// event's key for the whole ClaimTime.
 func (s *parkedSubscription) endClaim(c claimEnd) {
 	if err := s.store.setClaimEnd(s.statements, s.config.Consumer, c); err != nil {
 		s.logger.With(c.logged.Fields()).Info("Cannot release a parked event; trying again", watermill.LogFields{"error": err.Error()})
@@ -68,7 +68,8 @@ func (s *parkedSubscription) retryClaimEnds(ctx context.Context) error {
 func (s *parkedSubscription) endLastClaims() {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
-	if err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaimEnds(ctx) }); err != nil {
+	err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaimEnds(ctx) })
+	if err != nil {
 		for _, c := range s.claimsToEnd {
 			s.logger.With(c.logged.Fields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
 		}
@@ -87,10 +88,12 @@ type nackDelay struct {
 // delays has the delay of each nacked event by id. Replicas do not share it.
 type delays map[string]nackDelay
 
-// extend returns the next delay of a nacked event. That is first after the first nack, and doubles with each further one, up to
-// maxDelay. extend also forgets the events whose delay ended long ago, because another replica must have handled them.
-func (p delays) extend(id string, first time.Duration, now time.Time) time.Duration {
-	length := min(max(2*p[id].length, first), maxDelay)
+// extend returns the next delay of a nacked event. It begins at shortest and doubles with each nack, up to maxDelay: by default 1
+// s, 2 s, 4 s, and so on. extend also forgets the events whose delay ended long ago, because another replica must have handled
+// them.
+func (p delays) extend(id string, shortest time.Duration, now time.Time) time.Duration {
+	doubled := max(2*p[id].length, shortest)
+	length := min(doubled, maxDelay)
 	p[id] = nackDelay{length: length, until: now.Add(length)}
 	for id, delayed := range p {
 		if now.Sub(delayed.until) > 2*maxDelay {

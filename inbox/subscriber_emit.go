@@ -36,7 +36,7 @@ func (s *parkedSubscription) emit(ctx context.Context, cutOff func(), event clai
 	select {
 	case s.messages <- event.msg:
 	case <-ctx.Done():
-		return answer{claimed: event, nacked: true} // nobody has seen it
+		return answer{claimed: event, nacked: true} // no handler has the message, so its claim can end at once
 	}
 	// Wait in three steps: until the shutdown, then for CloseTimeout, and then briefly for the cancelled handler.
 	if a, ok := event.answered(ctx.Done()); ok {

@@ -67,7 +67,7 @@ func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 // for a reason: another process has fallen silent, or an earlier search has left orphans.
 type orphanSearch struct {
 	polled    time.Time // when the database last answered a poll
-	silence   time.Time // hint.silence of that answer
+	silence   time.Time // the latest heartbeat of any silent process, according to that poll
 	wanted    bool      // there is a reason to search
 	notBefore time.Time // the earliest time for the next search
 
@@ -76,9 +76,9 @@ type orphanSearch struct {
 	locked []string
 }
 
-// due notes the answer to a poll, and reports whether to search now. silence is that answer's hint.silence, and interval is the
-// normal time between two polls.
-func (o *orphanSearch) due(silence time.Time, interval time.Duration) bool {
+// shouldSearch notes the answer to a poll, and reports whether to search now. silence is the latest heartbeat of any silent
+// process, so it changes when another process falls silent. interval is the normal time between two polls.
+func (o *orphanSearch) shouldSearch(silence time.Time, interval time.Duration) bool {
 	now := time.Now()
 	afterOutage := now.Sub(o.polled) > interval+latePoll
 	if afterOutage {
@@ -140,7 +140,8 @@ func (s *parkedSubscription) searchOrphans(ctx context.Context, end bool) (found
 	}
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	if _, declared, err := s.process.Declared(ctx, s.config.Consumer, s.topic); !declared {
+	_, declared, err := s.process.Declared(ctx, s.config.Consumer, s.topic)
+	if !declared {
 		return nil, err
 	}
 	err = shortTx.Run(ctx, s.store.db, func(tx *sql.Tx) (err error) {

@@ -20,7 +20,7 @@ func TestOthersGetTimeToReportAfterAnOutage(t *testing.T) {
 		o, silence := orphanSearch{polled: time.Now()}, time.Time{}
 		pollAfter := func(d time.Duration) bool {
 			<-time.After(d)
-			return o.due(silence, time.Second)
+			return o.shouldSearch(silence, time.Second)
 		}
 		require.False(t, pollAfter(time.Second), "nobody is silent")
 		silence = time.Now()
@@ -59,10 +59,10 @@ func TestEachNewSilenceStartsOneSearchAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, silence := orphanSearch{polled: time.Now()}, time.Now()
 		<-time.After(time.Minute + time.Second)
-		require.True(t, o.due(silence, time.Minute), "neither a long interval nor a slight delay is an outage")
+		require.True(t, o.shouldSearch(silence, time.Minute), "neither a long interval nor a slight delay is an outage")
 		o.wanted = false // the search has left no orphan
-		require.False(t, o.due(silence, time.Minute))
-		require.True(t, o.due(silence.Add(time.Second), time.Minute))
+		require.False(t, o.shouldSearch(silence, time.Minute))
+		require.True(t, o.shouldSearch(silence.Add(time.Second), time.Minute))
 	})
 }
 

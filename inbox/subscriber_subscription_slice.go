@@ -116,20 +116,20 @@ func (s *parkedSubscription) claimSlice(handling context.Context) (records []tra
 // offer passes a slice to its handler, and returns the records with their outcomes. After ctx ends, the handler has CloseTimeout
 // before cutOff cancels its context. If it does not return soon after that either, offer returns nil, and the events stay claimed.
 func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
-	taken := make(chan struct{})
-	go func() { // like the goroutine of a message, it may outlive the subscription
-		defer close(taken)
+	returned := make(chan struct{})
+	go func() { // like the goroutine of a message's handler, this one may outlive the subscription
+		defer close(returned)
 		s.taker.Take(handling, records)
 	}()
 	select {
-	case <-taken:
+	case <-returned:
 		return records
 	case <-ctx.Done():
 	}
 	cutOffTimer := time.AfterFunc(s.config.CloseTimeout, cutOff)
 	defer cutOffTimer.Stop()
 	select {
-	case <-taken:
+	case <-returned:
 		return records
 	case <-time.After(s.config.CloseTimeout + cutOffTimeout):
 		return nil

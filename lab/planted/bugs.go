@@ -122,7 +122,7 @@ var bugs = []bug{
 			"	if err := t.tx.Commit(); err != nil {\n" +
 				"		return 0, infrastructure(\"commit\", err)\n" +
 				"	}\n" +
-				"	t.held.Release()\n" +
+				"	t.pgxConn.Release()\n" +
 				"	if t.tx, err = s.db.BeginTx(t.ctx, nil); err != nil {\n" +
 				"		return 0, infrastructure(\"begin\", err)\n" +
 				"	}\n" +
