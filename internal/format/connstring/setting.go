@@ -12,9 +12,14 @@ var (
 	oneName = regexp.MustCompile(`^/[^/:?#]*(\?\w+=[^/:#]*)?$`)
 )
 
-// Setting checks an address in the command's configuration, and returns it for display. It is stricter than Parse, because the command
-// also passes its address to your programs: it accepts only a standard URL, and of the doubtful ones only those with an @ in one name.
-// The result then has no host and no path. Otherwise, those are safe to show.
+// Setting checks an address in the command's configuration, and returns a URL whose host and path are safe to show.
+//
+// It accepts less than Parse: only a URL that net/url can read. The command passes its address on to your programs, and their
+// drivers may read any other spelling differently.
+//
+// An @ after the host usually means that a password with a / was not percent-encoded, so Setting refuses such a URL. The exception is
+// an @ that no port or path follows, as in postgres://db:5432/team@corp. That may be a database's name, so Setting accepts it. But it
+// may also be the user "db" with the password "5432/team", so the result then has only the scheme.
 func Setting(text string) (*url.URL, error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	if scheme = strings.ToLower(scheme); !isScheme(scheme) {
