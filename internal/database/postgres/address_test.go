@@ -112,11 +112,11 @@ func TestLibPQReadsAnIPv6AddressWithoutBrackets(t *testing.T) {
 	require.Equal(t, login{"u ::1:1 shop map[]", "p"}, got)
 }
 
-func TestOnLibPQAListOfHostsAndPortsOverridesTheParameters(t *testing.T) {
+func TestParametersOverrideAListOfHostsAndPorts(t *testing.T) {
 	t.Parallel()
 	got, err := onPQ("postgres://u:p@a:1,b:2/shop?host=c&port=3&sslmode=disable", connstring.PQ)
 	require.NoError(t, err)
-	require.Equal(t, login{"u a:1,b:2 shop map[]", "p"}, got)
+	require.Equal(t, login{"u c:3 shop map[]", "p"}, got)
 }
 
 func TestAMistakeElsewhereInTheAddressShowsNoPassword(t *testing.T) {
