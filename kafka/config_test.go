@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -109,4 +111,18 @@ func TestDialerAndTLS(t *testing.T) {
 	defer p.Close()
 	require.Error(t, p.Publish("orders", message.NewMessage("1", []byte("x"))), "no broker")
 	testkit.Await(t, asked, 20*time.Second, "no handshake was completed")
+}
+
+func TestSpacesAroundABrokersAddressAreIgnored(t *testing.T) {
+	t.Parallel()
+	given := []string{" " + testkit.Kafka(t)[0] + "\n"}
+	asGiven := slices.Clone(given)
+	client, err := kafka.Connection{Brokers: given}.NewClient(nil)
+	require.NoError(t, err)
+	defer client.Close()
+	require.NoError(t, client.Ping(t.Context()))
+	require.Equal(t, asGiven, given, "the list belongs to the caller")
+
+	require.NoError(t, kafka.Connection{Brokers: strings.Split("a:1, [::1]:2", ",")}.Validate())
+	require.ErrorContains(t, kafka.Connection{Brokers: strings.Split("a:1, ", ",")}.Validate(), "is not host:port")
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -19,6 +20,7 @@ import (
 // Connection says how to reach the brokers.
 type Connection struct {
 	// Brokers lists one or more addresses of the cluster as host:port. The client learns the other addresses from them. Required.
+	// Spaces around an address are ignored.
 	Brokers []string
 
 	// ClientID names this process in the brokers' logs and quotas. Default: "millrace".
@@ -53,13 +55,22 @@ func (c *Connection) setDefaults() {
 	c.ClientID = cmp.Or(c.ClientID, "millrace")
 }
 
+// addresses returns Brokers without the spaces that remain when a list such as "a:1, b:2" is split at its commas.
+func (c Connection) addresses() []string {
+	addresses := make([]string, len(c.Brokers))
+	for i, broker := range c.Brokers {
+		addresses[i] = strings.TrimSpace(broker)
+	}
+	return addresses
+}
+
 // Validate returns an error that names every invalid field.
 func (c Connection) Validate() error {
 	var errs []error
 	if len(c.Brokers) == 0 {
 		errs = append(errs, errors.New("Brokers: missing"))
 	}
-	for _, broker := range c.Brokers {
+	for _, broker := range c.addresses() {
 		host, port, err := net.SplitHostPort(broker)
 		if err != nil || host == "" || port == "" {
 			errs = append(errs, fmt.Errorf("Brokers: %q is not host:port", broker))
@@ -89,7 +100,7 @@ func (c Connection) Options(logger watermill.LoggerAdapter) []kgo.Opt {
 		logger = watermill.NopLogger{}
 	}
 	options := []kgo.Opt{
-		kgo.SeedBrokers(c.Brokers...),
+		kgo.SeedBrokers(c.addresses()...),
 		kgo.ClientID(c.ClientID),
 		kgo.WithLogger(clientLogger{logger, &failures{}}),
 		kgo.DisableClientMetrics(),
