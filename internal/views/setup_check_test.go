@@ -130,3 +130,29 @@ func TestMissingObjectsAreSeenWithoutAVersion(t *testing.T) {
 		testkit.Exec(t, db, back)
 	}
 }
+
+func TestMissingRightsOnPresenceAreLoggedOnceWithTheirGrantAndAreNoError(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	role := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
+	name := testkit.Scan[string](t, role, "select current_user")
+	logOfTwoLooks := func() map[watermill.LogLevel][]watermill.CapturedMessage {
+		log := watermill.NewCaptureLogger()
+		check := setup.NewCheck(role, migrations.DefaultSchema, func() setup.Uses { return setup.Uses{Relay: true, Consumer: true} }, log)
+		for range 2 {
+			require.NoError(t, check.Ask(t.Context(), role))
+			require.NoError(t, check.Fault())
+		}
+		return log.Captured()
+	}
+	testkit.Exec(t, db, "revoke all on millrace.process_presence from "+name)
+	logged := logOfTwoLooks()
+	require.Empty(t, logged[watermill.ErrorLogLevel])
+	require.Len(t, logged[watermill.InfoLogLevel], 1)
+	_, grant, _ := strings.Cut(logged[watermill.InfoLogLevel][0].Fields["error"].(string), "run: ")
+	testkit.Exec(t, db, grant)
+	require.Empty(t, logOfTwoLooks())
+
+	testkit.Exec(t, db, "revoke all on millrace.process_presence, millrace.audit from "+name)
+	require.Len(t, logOfTwoLooks()[watermill.ErrorLogLevel], 1, "the lack of another right is still an error")
+}

@@ -35,15 +35,16 @@ type Stray struct {
 	Owner     string // the owner of the outbox, quoted if necessary
 	Statement string // gives it to Owner
 	Breaks    string // a view or function that uses it with the rights of a role that has none; may be empty
+	Grant     string // must run first, or only a superuser may run Statement; empty if Owner may create objects in the schema
 }
 
 // Strays lists the strays of a schema, in the order in which their statements must run.
 func (n Names) Strays(ctx context.Context, db *sql.DB, schema string) ([]Stray, error) {
-	columns := func(s *Stray) []any { return []any{&s.Name, &s.Role, &s.Owner, &s.Statement, &s.Breaks} }
+	columns := func(s *Stray) []any { return []any{&s.Name, &s.Role, &s.Owner, &s.Statement, &s.Breaks, &s.Grant} }
 	return postgres.Collect(ctx, db, columns, postgres.Statement(n.fill(straysSQL), schema))
 }
 
-// Describe returns a line that names the strays and their owners, and ends with the statements that mend them. strays must not be empty.
+// Describe returns a line that names the strays and their owners, and ends with the statements to run next. strays must not be empty.
 func Describe(strays []Stray) string {
 	const mostNames = 5
 	var names, roles, statements []string
@@ -57,6 +58,11 @@ func Describe(strays []Stray) string {
 	if len(names) > mostNames {
 		listed += fmt.Sprintf(" and %d more", len(names)-mostNames)
 	}
-	return fmt.Sprintf("%s owns the outbox, but %s owns %s. As a superuser or a member of these roles, run: %s",
-		strays[0].Owner, strings.Join(slices.Compact(roles), " or "), listed, strings.Join(statements, " "))
+	owner, grant := strays[0].Owner, strays[0].Grant
+	found := fmt.Sprintf("%s owns the outbox, but %s owns %s.", owner, strings.Join(slices.Compact(roles), " or "), listed)
+	if grant != "" {
+		return fmt.Sprintf(`%s "millrace doctor" prints the statements that change this once %s has CREATE on the schema. `+
+			"As the schema's owner, run: %s", found, owner, grant)
+	}
+	return fmt.Sprintf("%s As a superuser or a member of these roles, run: %s", found, strings.Join(statements, " "))
 }

@@ -45,6 +45,7 @@ type Check struct {
 
 	log, stalls    outage.Log
 	spare, refused sync.Once
+	presence       sync.Once
 	found          atomic.Pointer[finding] // nil until the database has answered
 	passed         chan struct{}
 	pass           func()
@@ -102,15 +103,19 @@ func (c *Check) Ask(ctx context.Context, on postgres.Querier) error {
 	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(needed.Rights, stopsRelay)})
 	c.log.Note(c.logger, lines, fault)
 	if fault == nil {
-		c.logSpare(uses.fault(spare), g.hidden)
+		c.logSpare(uses, spare, g.hidden)
 		c.pass()
 	}
 	return nil
 }
 
 // logSpare logs once what the database lacks or hides although events flow.
-func (c *Check) logSpare(lacking error, hidden bool) {
-	if lacking != nil {
+func (c *Check) logSpare(uses Uses, spare Gaps, hidden bool) {
+	if spare.OnlyPresence() {
+		c.presence.Do(func() {
+			c.logger.Info("The database lacks a grant; events flow without it", watermill.LogFields{"error": spare.PresenceWarning()})
+		})
+	} else if lacking := uses.fault(spare); lacking != nil {
 		c.spare.Do(func() {
 			c.logger.Error("The database lacks a migration or a grant; events flow without it", lacking, nil)
 		})

@@ -58,7 +58,8 @@ func (e *examination) ownerLacks(ctx context.Context, strays []objects.Stray) ([
 	for _, purpose := range []migrations.Purpose{migrations.Writer, migrations.Relay, migrations.Consumer, migrations.Retention, migrations.Reconcile} {
 		for _, right := range migrations.Rights(purpose) {
 			object, _, _ := strings.Cut(right.Object, "(")
-			if slices.ContainsFunc(strays, func(s objects.Stray) bool { return s.Name == object }) {
+			onStray := slices.ContainsFunc(strays, func(s objects.Stray) bool { return s.Name == object })
+			if onStray && object != setup.PresenceTable {
 				needed = append(needed, right)
 			}
 		}

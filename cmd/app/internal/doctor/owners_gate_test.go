@@ -3,6 +3,8 @@
 package doctor_test
 
 import (
+	"database/sql"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -44,4 +46,31 @@ func TestMixedOwnersAreNamedAndFailOnlyIfTheyBreakSomething(t *testing.T) {
 	p.role(doctor.ForRelay)
 	mend("function millrace.mark_purged", doctor.Failed, "note_purged may not use mark_purged")
 	mend("table millrace.inbox_call", doctor.Failed, "external_unknown may not use inbox_call")
+}
+
+func TestAnAdministratorWhoIsNoSuperuserCanFollowTheAdviceForAnOwnerWithoutCreate(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.Database(t)
+	owner, admin := testkit.Role(t, dsn), testkit.Role(t, dsn)
+	as := func(role string) *sql.DB {
+		return testkit.Open(t, "postgres", testkit.Login(t, dsn, role, testkit.RolePassword))
+	}
+	testkit.Exec(t, db, fmt.Sprintf("grant %s to %s; create schema millrace authorization %[2]s; grant all on schema millrace to %[1]s", owner, admin))
+	require.NoError(t, migrations.Up(t.Context(), as(owner), migrations.Config{}))
+	p := newPatientOn(t, db, dsn)
+	p.reopen(func(u *url.URL) { u.User = url.UserPassword(owner, testkit.RolePassword) })
+	p.config.For = []string{doctor.ForRelay}
+	before := p.examine()
+
+	// An upgrade by the administrator leaves this state.
+	p.execute(fmt.Sprintf("revoke create on schema millrace from %s; alter table millrace.process_presence owner to %s", owner, admin))
+	p.becomes(before, map[string]doctor.Status{"schema.owners": doctor.Warning, "rights.relay": doctor.Warning})
+
+	asAdmin := as(admin)
+	follow := func(name string) { testkit.Exec(t, asAdmin, advice(t, p.examine()[name])) }
+	follow("rights.relay")
+	p.becomes(before, map[string]doctor.Status{"schema.owners": doctor.Warning})
+	follow("schema.owners") // grants CREATE
+	follow("schema.owners") // changes the owner
+	p.becomes(before, map[string]doctor.Status{})
 }

@@ -26,12 +26,17 @@ var rights = subject{
 			if purpose == ForErasure && !slices.Contains(e.config.For, purpose) { // few roles should have it
 				continue
 			}
-			lacking, err := e.lacking(ctx, migrations.Rights(migrations.Purpose(purpose)))
+			gaps, err := e.gaps(ctx, migrations.Rights(migrations.Purpose(purpose)))
 			if err != nil {
 				return nil, err
 			}
-			found = append(found, e.purpose("rights."+purpose, purpose, lacking))
-			consumes = consumes || purpose == ForConsumer && len(lacking) == 0
+			check := e.purpose("rights."+purpose, purpose, gaps.Names())
+			if check.Status == Failed && gaps.OnlyPresence() {
+				check = warning(check.Name, "%s", gaps.PresenceWarning())
+			}
+			found = append(found, check)
+			works := len(gaps.Rights) == 0 || gaps.OnlyPresence()
+			consumes = consumes || purpose == ForConsumer && works
 		}
 		lacking, err := e.lacking(ctx, anchorFunctions)
 		if err != nil {
@@ -114,11 +119,16 @@ func (e *examination) purpose(name, purpose string, lacking []string) Check {
 
 // lacking returns the rights that the connected role does not have.
 func (e *examination) lacking(ctx context.Context, rights []migrations.Right) ([]string, error) {
+	gaps, err := e.gaps(ctx, rights)
+	return gaps.Names(), err
+}
+
+func (e *examination) gaps(ctx context.Context, rights []migrations.Right) (setup.Gaps, error) {
 	gaps, err := setup.Lacking(ctx, e.DB, e.config.Schema, rights)
 	if err == nil && gaps.Outdated {
-		return nil, setup.ErrOutdated
+		return setup.Gaps{}, setup.ErrOutdated
 	}
-	return gaps.Names(), err
+	return gaps, err
 }
 
 //go:embed sql/role.sql

@@ -3,6 +3,7 @@
 package doctor_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -64,4 +65,28 @@ func TestAConsumerThatCannotPublishRecordsIsWarned(t *testing.T) {
 	p.role(doctor.ForRelay)
 	p.config.For = []string{doctor.ForRelay}
 	require.Equal(t, doctor.OK, p.examine()["rights.records"].Status)
+}
+
+// advice returns the statements with which a check's text ends.
+func advice(t *testing.T, check doctor.Check) string {
+	_, statements, found := strings.Cut(check.Detail, "run: ")
+	require.True(t, found, check.Detail)
+	return statements
+}
+
+func TestMissingRightsOnPresenceAreAWarningWhoseAdviceWorks(t *testing.T) {
+	t.Parallel()
+	p := newPatient(t)
+	for _, purpose := range []string{doctor.ForRelay, doctor.ForConsumer} {
+		role, name := p.role(purpose), "rights."+purpose
+		p.config.For = []string{purpose}
+		before := p.examine()
+		p.execute("revoke all on millrace.process_presence from " + role)
+		p.becomes(before, map[string]doctor.Status{name: doctor.Warning})
+		p.execute(advice(t, p.examine()[name]))
+		p.becomes(before, map[string]doctor.Status{})
+
+		p.execute("revoke all on millrace.process_presence, millrace.outbox_relay, millrace.inbox from " + role)
+		require.Equal(t, doctor.Failed, p.examine()[name].Status, "other rights are still required")
+	}
 }
