@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +39,7 @@ type backlog struct {
 	key         func(offset int) string
 	handle      func(*message.Message)   // nil if slices are taken
 	take        func([]transport.Record) // nil if messages are handled
+	heldBytes   *atomic.Int64            // shared with other backlogs; may be nil
 }
 
 // played says what has happened to a backlog.
@@ -71,7 +73,7 @@ func (b backlog) play(t *testing.T, thrifty bool) played {
 		}
 	}()
 	config := keyqueue.Config{
-		Output: output, Logger: watermill.NopLogger{}, Parallelism: b.parallelism, ThriftyReads: thrifty,
+		Output: output, Logger: watermill.NopLogger{}, Parallelism: b.parallelism, ThriftyReads: thrifty, HeldBytes: b.heldBytes,
 		MaxInFlight: keyqueue.SlicedInFlight, MaxInFlightBytes: 64 * mebibyte, NackResendDelay: time.Minute,
 	}
 	if b.take != nil {
@@ -202,6 +204,54 @@ func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
 			thrifty, plain := b.compare(t)
 			require.GreaterOrEqual(t, thrifty.handled, plain.handled)
 			require.LessOrEqual(t, thrifty.peakBytes, int64(64*mebibyte+readSize))
+		})
+	}
+}
+
+func TestANewKeyGetsItsTurnBehindABurst(t *testing.T) {
+	const burst, newKey = 2000, "new"
+	synctest.Test(t, func(t *testing.T) {
+		var handled atomic.Bool
+		b := backlog{parallelism: 16, size: 10_000, heldBytes: new(atomic.Int64)}
+		b.key = func(offset int) string {
+			if offset == burst {
+				return newKey
+			}
+			return inTurn(20)(offset)
+		}
+		b.handle = func(msg *message.Message) {
+			if msg.UUID == newKey {
+				handled.Store(true)
+			}
+			ackAfter(200 * time.Millisecond)(msg)
+		}
+		result := b.play(t, true)
+		require.Less(t, result.handled, burst/4)
+		require.True(t, handled.Load())
+	})
+}
+
+func TestSubscriptionsShareWhatTheyReadAheadAndGiveItBack(t *testing.T) {
+	const spare, supply = 32 * mebibyte, 4*mebibyte + readSize
+	for name, c := range map[string]struct {
+		parallelism        int
+		heldByOthers, most int64
+	}{
+		"alone":                        {parallelism: 16, most: spare + readSize},
+		"others hold half":             {parallelism: 16, heldByOthers: spare / 2, most: spare/2 + readSize},
+		"others hold all":              {parallelism: 16, heldByOthers: spare, most: supply},
+		"one worker has no use for it": {parallelism: 1, most: supply},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var held atomic.Int64
+				held.Store(c.heldByOthers)
+				b := backlog{parallelism: c.parallelism, size: 20_000, key: inTurn(500), handle: ackAfter(20 * time.Millisecond), heldBytes: &held}
+				peak := b.play(t, true).peakBytes
+				require.LessOrEqual(t, peak, c.most)
+				require.GreaterOrEqual(t, peak, c.most-readSize)
+				require.Equal(t, c.heldByOthers, held.Load(), "after the partition has ended")
+			})
 		})
 	}
 }
