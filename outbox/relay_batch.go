@@ -41,7 +41,7 @@ func (b *Batch) Generation() uint64 { return b.events.Generation }
 // Try returns a fresh generation, for a publisher that sends the events of the batch one by one.
 func (b *Batch) Try() uint64 { return engine.NextGeneration() }
 
-// Context returns a context that ends with the relay's lease. Send nothing to the broker after that.
+// Context returns a context that ends when the relay has lost its lease, or may be about to. Send nothing to the broker after that.
 func (b *Batch) Context() context.Context { return b.ctx }
 
 // Ended returns a channel that is closed when the relay has stopped waiting for reports.

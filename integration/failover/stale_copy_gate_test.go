@@ -45,26 +45,46 @@ func (c routed) Write(request []byte) (int, error) {
 	return c.Conn.Write(request)
 }
 
+// starter starts a relay of one kind until the test ends.
+type starter func(*testing.T, *sql.DB, *kafka.Publisher, outbox.SubscriberConfig) (stats func() outbox.Stats)
+
+func batches(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
+	return startRelay(t, db, p, config).Stats
+}
+
+func decorated(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
+	return startRelay(t, db, struct{ message.Publisher }{p}, config).Stats
+}
+
+func envelopes(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
+	config.CloseTimeout = 5 * time.Second
+	in, err := outbox.NewSubscriber(db, config, nil)
+	require.NoError(t, err)
+	f, err := wforwarder.NewForwarder(in, p, watermill.NopLogger{}, wforwarder.Config{})
+	require.NoError(t, err)
+	testkit.Run(t, f)
+	return in.Stats
+}
+
+// writeState writes an event with that payload for each of the keys a, b and c.
+func writeState(t *testing.T, db *sql.DB, state string) {
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
+		select key || $1::text, 'orders', key, convert_to($1::text, 'UTF8') from unnest(array['a', 'b', 'c']) key`, state)
+}
+
+// lastStates returns the payload of each key's last record.
+func lastStates(t *testing.T, brokers []string) map[string]string {
+	last := map[string]string{}
+	for _, record := range testkit.ReadTopicOn(t, brokers, "orders") {
+		last[string(record.Key)] = string(record.Value)
+	}
+	return last
+}
+
 // Compaction keeps a key's last record, and a reader without an inbox ends with it.
 func TestAfterAnOutageEachKeysLastRecordIsItsNewestEvent(t *testing.T) {
 	t.Parallel()
 	testkit.AsInReadme(t)
-	type starter func(*testing.T, *sql.DB, *kafka.Publisher, outbox.SubscriberConfig) (stats func() outbox.Stats)
-	batches := func(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
-		return startRelay(t, db, p, config).Stats
-	}
-	decorated := func(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
-		return startRelay(t, db, struct{ message.Publisher }{p}, config).Stats
-	}
-	envelopes := func(t *testing.T, db *sql.DB, p *kafka.Publisher, config outbox.SubscriberConfig) func() outbox.Stats {
-		config.CloseTimeout = 5 * time.Second
-		in, err := outbox.NewSubscriber(db, config, nil)
-		require.NoError(t, err)
-		f, err := wforwarder.NewForwarder(in, p, watermill.NopLogger{}, wforwarder.Config{})
-		require.NoError(t, err)
-		testkit.Run(t, f)
-		return in.Stats
-	}
 	for name, c := range map[string]struct {
 		start    starter
 		givesWay bool // otherwise it loses its lease
@@ -77,23 +97,19 @@ func TestAfterAnOutageEachKeysLastRecordIsItsNewestEvent(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db, brokers := testkit.Migrated(t), clusterNamed(t, "own").ListenAddrs()
-			write := func(state string) {
-				testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload)
-					select key || $1::text, 'orders', key, convert_to($1::text, 'UTF8') from unnest(array['a', 'b', 'c']) key`, state)
-			}
 			var way route
 			owners, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: brokers, Dialer: way.dial}}, nil)
 			require.NoError(t, err)
 			defer owners.Close()
 			owner := c.start(t, db, owners, outbox.SubscriberConfig{Name: "owner"})
-			write("0")
+			writeState(t, db, "0")
 			awaitSent(t, db)
 			startRelay(t, db, kafkaAt(t, brokers...), outbox.SubscriberConfig{})
 
 			way.down.Store(true)
-			write("1")
+			writeState(t, db, "1")
 			testkit.Eventually(t, way.tried.Load, patience, tick)
-			write("2")
+			writeState(t, db, "2")
 			if !c.givesWay {
 				testkit.Exec(t, db, "update millrace.outbox_relay set lease_until = now() - interval '1 s' where name = 'owner'")
 				testkit.Eventually(t, func() bool { return owner().LeaseLosses > 0 }, patience, tick)
@@ -102,11 +118,7 @@ func TestAfterAnOutageEachKeysLastRecordIsItsNewestEvent(t *testing.T) {
 			way.down.Store(false)
 			require.NoError(t, owners.Close()) // waits for all that it still wants to send
 
-			last := map[string]string{}
-			for _, record := range testkit.ReadTopicOn(t, brokers, "orders") {
-				last[string(record.Key)] = string(record.Value)
-			}
-			require.Equal(testkit.Promise(t), map[string]string{"a": "2", "b": "2", "c": "2"}, last)
+			require.Equal(testkit.Promise(t), map[string]string{"a": "2", "b": "2", "c": "2"}, lastStates(t, brokers))
 		})
 	}
 }
