@@ -9,7 +9,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
@@ -46,7 +45,7 @@ func (s *Subscriber) awaitStart(ctx context.Context, stop <-chan struct{}, err e
 			other.Failed(s.logger, cannotStart, err, nil)
 		}
 		select {
-		case <-time.After(backoff.Jittered(failures, s.config.MinBackoff, s.config.MaxBackoff)):
+		case <-time.After(s.config.pauseAfter(err, failures)):
 			err = s.checkStart(ctx, s.config.StandBy)
 		case <-stop:
 			return false

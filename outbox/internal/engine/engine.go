@@ -58,6 +58,9 @@ type Config struct {
 	MinHold, MaxHold       time.Duration
 	SweepInterval          time.Duration
 	Skip                   map[string]bool // the topics in which later events of a key may overtake a refused event
+
+	// MaxBackoffAfter replaces MaxBackoff for the pause after a failed send. It may be nil.
+	MaxBackoffAfter func(failure error) time.Duration
 }
 
 // Room is an amount of memory, in events and in bytes.

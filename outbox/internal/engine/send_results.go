@@ -104,7 +104,11 @@ func (e *Engine) noteFailure(q *topicQueue, acked int, failure error, now time.T
 
 // delay makes a topic pause before its next batch. The pause grows with the number of failures in a row.
 func (e *Engine) delay(q *topicQueue, now time.Time) {
-	pause := backoff.Jittered(q.failures, e.config.MinBackoff, e.config.MaxBackoff)
+	longest := e.config.MaxBackoff
+	if e.config.MaxBackoffAfter != nil {
+		longest = e.config.MaxBackoffAfter(q.failure)
+	}
+	pause := backoff.Jittered(q.failures, e.config.MinBackoff, longest)
 	q.retryAt = now.Add(pause)
 	q.delayed = true
 	q.failures++
