@@ -103,6 +103,7 @@ services:
     ports: ["127.0.0.1:8480:8480"]
 
   # examples/service writes orders and bills them. A few fail on purpose.
+  # It leaves the relay and upkeep to the services above, so it sets ConsumeOnly, UpkeepOff and a SessionTimeout of 10 s.
   example:
     <<: *running
     build: {context: ., target: example}

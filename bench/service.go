@@ -61,7 +61,7 @@ func (c change) message() (*message.Message, error) {
 
 func (t *turn) poisonTopic() string { return t.topic + ".dlq" }
 
-// millraceService has the parts of the README's first program.
+// millraceService has the router of the README's program, and watermill-sql's publisher.
 type millraceService struct{ batch int }
 
 func (millraceService) createTables(ctx context.Context, t *turn) error {

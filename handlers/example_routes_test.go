@@ -69,7 +69,7 @@ func ExampleEvent_OnSlice() {
 		_, err := tx.ExecContext(ctx, "insert into visit select unnest($1::text[])", pages)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	if err := kit.Consume("statistics", settings, visited.OnSlice(store)); err != nil {
 		panic(err)
 	}
@@ -90,7 +90,7 @@ func ExampleEvent_Every() {
 		fmt.Println("closing the books at", d.End.Format("15:04 MST"))
 		return nil
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	err := errors.Join(
 		dayEnded.Every(kit, "books", "0 3 * * *", "UTC", func(at time.Time) Day { return Day{End: at} }),
 		kit.Consume("books", settings, dayEnded.On(closeBooks)),

@@ -55,7 +55,7 @@ func Example() {
 	}
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	if err := p.Consume("example-bookkeeping", settings, deposited.On(book)); err != nil {
 		panic(err)
 	}

@@ -3,6 +3,7 @@ package metrics_test
 import (
 	"database/sql"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	_ "github.com/lib/pq" // driver "postgres"
@@ -23,7 +24,7 @@ func Example() {
 
 	p, err := pipeline.New(db, pipeline.Config{
 		Brokers: []string{"localhost:9092"},
-		Park:    middleware.Park{MaxRounds: 20},
+		Park:    middleware.Park{For: 24 * time.Hour},
 
 		OnApplied: consumers.Applied, OnDuplicate: consumers.Duplicate, OnMismatched: consumers.Mismatched,
 		OnRetried: consumers.Retried, OnDisposed: consumers.Disposed, OnLost: subscribers.Lost,

@@ -36,7 +36,7 @@ func Example() {
 	}
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	err = p.Consume("example-billing", settings, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through tx
 		return nil
@@ -87,7 +87,7 @@ func ExampleOpen_postgresAlone() {
 	check(err)
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	check(p.Consume("billing", settings, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through the transaction
 		return nil

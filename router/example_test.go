@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
@@ -31,7 +32,7 @@ func Example() {
 	type Payment struct{ Order string }
 	orderPaid := handlers.Event[Payment]{Topic: "orders", Type: "order.paid"}
 	paid := make(chan string)
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	_ = r.Consume("billing", settings, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
 		paid <- p.Order
 		return nil

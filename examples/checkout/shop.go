@@ -108,7 +108,7 @@ func (s shop) settle(ctx context.Context, o order) (bool, error) {
 }
 
 func (s shop) consume(r handlers.Registrar) error {
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	return r.Consume("checkout", settings, timedOut.On(s.release))
 }
 

@@ -22,9 +22,9 @@ func Checkout(ctx context.Context, db *sql.DB, publisher message.Publisher, orde
 		if _, err := tx.ExecContext(ctx, "update orders set paid = true where id = $1", order); err != nil {
 			return err
 		}
-		msg := message.NewMessageWithContext(ctx, watermill.NewUUID(), payload) // ctx carries the transaction
+		msg := message.NewMessageWithContext(ctx, watermill.NewUUID(), payload)
 		msg.Metadata.Set("partition_key", order)
-		return publisher.Publish("orders", msg)
+		return outbox.WithTx(publisher, tx).Publish("orders", msg)
 	})
 }
 
@@ -68,7 +68,7 @@ func AddBilling(router *message.Router, p Millrace) error {
 func AddShipping(router *message.Router, p Millrace, ship message.NoPublishHandlerFunc) error {
 	shipping, err := p.SubscriberWith("shipping", handlers.ConsumerConfig{
 		Retry:          &middleware.Retry{MaxRetries: 1}, // Millrace's package, not Watermill's
-		Park:           &middleware.Park{MaxRounds: 10},
+		Park:           &middleware.Park{For: time.Hour},
 		HandlerTimeout: 2 * time.Minute,
 	})
 	if err != nil {
@@ -99,4 +99,12 @@ func FirstStage(p Millrace) (message.Publisher, message.Subscriber, error) {
 	publisher := p.Publisher()
 	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
 	return publisher, subscriber, err
+}
+
+// FirstStageWithPark returns a subscriber that parks failing events, so that the router needs no PoisonQueue.
+func FirstStageWithPark(router *message.Router, p Millrace) (message.Subscriber, error) {
+	router.AddMiddleware(p.Middleware) // instead of PoisonQueue and Retry
+	park := &middleware.Park{For: 24 * time.Hour}
+	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true, Park: park})
+	return subscriber, err
 }

@@ -46,22 +46,48 @@ func start(t *testing.T, router *message.Router) {
 	}
 }
 
-func TestShippingGivesUpAfterItsRounds(t *testing.T) {
+func TestShippingGivesUpAfterItsHour(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{})
 	router := message.NewDefaultRouter(nil)
 	router.AddMiddleware(kit.Middleware)
-	var attempts atomic.Int64
-	require.NoError(t, AddShipping(router, kit, func(*message.Message) error {
-		attempts.Add(1)
-		return errors.New("no parcel")
-	}))
+	require.NoError(t, AddShipping(router, kit, func(*message.Message) error { return errors.New("no parcel") }))
 	start(t, router)
 
 	kit.Deliver("invoices", message.NewMessage("a", nil))
-	kit.Advance(2 * time.Hour)
+	kit.Advance(50 * time.Minute)
+	require.Empty(t, kit.DeadLetters())
 
+	kit.Advance(20 * time.Minute)
 	require.Len(t, kit.DeadLetters(), 1)
-	require.EqualValues(t, 2*(1+10), attempts.Load())
+}
+
+func TestTheFirstStageWithParkHandlesOtherKeysAndRetriesTheFailedEvent(t *testing.T) {
+	kit := millracetest.New(t, millracetest.Config{})
+	router := message.NewDefaultRouter(nil)
+	subscriber, err := FirstStageWithPark(router, kit)
+	require.NoError(t, err)
+	var fixed atomic.Bool
+	var billed atomic.Int64
+	router.AddConsumerHandler("bill", "orders", subscriber, func(msg *message.Message) error {
+		if string(msg.Payload) == "bad" && !fixed.Load() {
+			return errors.New("unknown currency")
+		}
+		billed.Add(1)
+		return nil
+	})
+	start(t, router)
+
+	for _, order := range []string{"bad", "good"} {
+		msg := message.NewMessage(order, []byte(order))
+		msg.Metadata.Set("partition_key", order)
+		require.NoError(t, kit.Publisher().Publish("orders", msg))
+	}
+	kit.Drain()
+	require.EqualValues(t, 1, billed.Load(), "only the good order")
+
+	fixed.Store(true)
+	kit.Advance(time.Minute)
+	require.EqualValues(t, 2, billed.Load(), "both orders")
 }
 
 func TestAMailIsSentOnceAlthoughItsHandlerRunsTwice(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -74,7 +75,7 @@ func Register(r handlers.Registrar) error {
 		}
 		return invoiced.Publish(ctx, r.Outbox(), p)
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	return r.Consume("billing", settings, paid.On(bill))
 }
 
@@ -84,7 +85,7 @@ func RegisterRefunds(r handlers.Registrar) error {
 		_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	return r.Consume("refunds", settings, refunded.On(credit))
 }
 
@@ -94,7 +95,7 @@ func RegisterWithPgx(r handlers.Registrar) error {
 		_, err := tx.Exec(ctx, "update revenue set cents = cents + $1", p.Cents)
 		return err
 	})
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	return r.Consume("revenue", settings, paid.On(count))
 }
 

@@ -56,10 +56,11 @@ func RegisterFees(r handlers.Registrar, pageSize int) error {
 		}
 		return pageDue.Publish(ctx, r.Outbox(), page{Day: p.Day, After: accounts[len(accounts)-1]})
 	}
+	park := &middleware.Park{For: 24 * time.Hour}
 	return errors.Join(
 		pageDue.Every(r, "fees", "@daily", "UTC", func(at time.Time) page { return page{Day: at} }),
-		r.Consume("fee-pages", handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 20}}, pageDue.On(fanOut)),
-		r.Consume("fees", handlers.ConsumerConfig{Batch: 60, Park: &middleware.Park{MaxRounds: 20}}, feeDue.On(charge)),
+		r.Consume("fee-pages", handlers.ConsumerConfig{Park: park}, pageDue.On(fanOut)),
+		r.Consume("fees", handlers.ConsumerConfig{Batch: 60, Park: park}, feeDue.On(charge)),
 	)
 }
 

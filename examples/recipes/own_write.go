@@ -52,7 +52,7 @@ func RegisterProfileView(r handlers.Registrar) error {
 			p.ID, p.Name, e.AggregateVersion)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	return r.Consume("profile-view", settings, saved.On(project))
 }
 

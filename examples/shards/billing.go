@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"os"
+	"time"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/middleware"
@@ -14,6 +15,7 @@ import (
 // runBilling runs one consumer, with one database, for the topics of all the shop's databases.
 func runBilling(ctx context.Context, config pipeline.Config) error {
 	config.ConsumeOnly = true
+	config.Subscriber.SessionTimeout = 10 * time.Second // with ConsumeOnly, a kill costs this time
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	if err != nil {
 		return err
@@ -25,7 +27,7 @@ func runBilling(ctx context.Context, config pipeline.Config) error {
 	for _, shard := range shards {
 		routes = append(routes, placed(shard).On(bill))
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	if err := p.Consume("invoices", settings, routes...); err != nil {
 		return errors.Join(err, p.Close())
 	}

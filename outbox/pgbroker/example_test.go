@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -40,7 +41,7 @@ func Example() {
 	defer mounted.Close()
 
 	joined := handlers.Event[string]{Topic: "members", Type: "member.joined"}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 400}} // retry for about a day
+	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	check(mounted.Consume("welcome", settings, joined.On(func(_ context.Context, _ *sql.Tx, name string) error {
 		fmt.Println("Welcome,", name)
 		stop()

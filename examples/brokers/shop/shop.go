@@ -86,7 +86,7 @@ func run[R Router](command string, open Open[R]) error {
 		return order(ctx, db)
 	}
 
-	config := router.Config{ConsumeOnly: command == "consume", Park: middleware.Park{MaxRounds: 5}}
+	config := router.Config{ConsumeOnly: command == "consume", Park: middleware.Park{For: 24 * time.Hour}}
 	config.Forwarder.Outbox.Lease = 3 * time.Second // a killed relay is replaced soon
 	r, err := open(db, brokerURL, Topics, config, watermill.NewStdLogger(false, false))
 	if err != nil {
