@@ -23,8 +23,8 @@ import (
 //
 // A permanent error makes a dead letter at once. A replayed dead letter gets the whole time again, or with MaxRounds only one round.
 type Park struct {
-	// For is how long a failing event is retried. The time begins when the event's first round fails, and the first round that fails
-	// after that time makes a dead letter. The consumer's role needs its rights on the table inbox_call, which has the time.
+	// For is how long a failing event is retried. The time begins when the event fails again after it was parked. The first round
+	// that fails after that time makes a dead letter. The consumer's role needs its rights on the table inbox_call, which has the time.
 	//
 	// The longest value is 7 days, half of the 14 days after which retention deletes an event by default. Retention cannot delete a
 	// parked event, or the later events of its key. Set For or MaxRounds, not both.
