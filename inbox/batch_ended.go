@@ -44,7 +44,7 @@ func (t *sharedTx) continueAfterCommit(taken []*member) error {
 // the first.
 func (t *sharedTx) committed(ctx context.Context, on postgres.Executor, taken []*member) (bool, error) {
 	first := &taken[0].event
-	if first.Replayed {
+	if first.Replayed { // its row has existed before the transaction, so only its state and claim can show the commit
 		var done bool
 		err := postgres.QueryRow(ctx, on, t.store.query(sliceTakenSQL), first.Consumer, first.ID, first.Claim).Scan(&done)
 		return done, err
@@ -75,16 +75,18 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 		// After the commit, an effect may have begun a second transaction, whose writes were rolled back just now. abandon assumes that
 		// there was none if the batch has stopped at the culprit, or if the rollback has found no transaction.
 		endIsKnown := t.culprit != nil || state == failure.Escaped
-		t.salvage(taken, !t.inserting && endIsKnown)
-	case escaped:
+		successesCommitted := !t.inserting && endIsKnown
+		t.salvage(taken, successesCommitted)
+	case escaped: // the session has left the transaction, and no commit was found: an effect has run ROLLBACK
 		t.giveUpAfterRollback(taken)
-	case err == nil || ordinary:
+	case err == nil || ordinary: // the lookup has found no commit, or it has failed while no effect is suspected
 		return cause
 	}
+	// An effect has ended the transaction, or is suspected of it. If the lookup has failed, nobody knows what has committed.
 	if err != nil {
 		t.reportUncertain(taken, err)
 	}
-	t.leaked = true
+	t.leaked = true // the Batch shares no more transactions after this
 	return infrastructure("batch", errEnded)
 }
 

@@ -11,10 +11,11 @@ import (
 
 const (
 	// cautiousBatches is how many transactions use savepoints after a transaction without them has failed. If one event in a thousand
-	// fails, about one batch in twenty contains a failure.
+	// fails, about one batch in twenty contains a failure. So a Batch whose events fail more often than that mostly keeps its
+	// savepoints.
 	cautiousBatches = 20
-	// maxQuickLead is how many slow batches in a row it can take until effects stop counting as quick. One slow batch proves little,
-	// because a busy processor also delays quick effects.
+	// maxQuickLead limits Batch.quickLead, so effects stop counting as quick after at most this many slow batches in a row. One slow
+	// batch proves little, because a busy processor also delays quick effects.
 	maxQuickLead = 16
 )
 
@@ -55,8 +56,9 @@ func (b *Batch) runBatch(members []*member, width int) {
 	}
 }
 
-// notePace raises quickLead after a batch of quick effects, and lowers it after any other. While it is above 0, events wait a
-// little for full batches (mustFill). Call notePace while b.sharing still includes the batch.
+// notePace raises quickLead after a batch of quick effects, and lowers it after any other. quickLead is thus the lead of quick
+// batches over slow ones. While it is above 0, events wait a little for full batches (mustFill). Call notePace while b.sharing still
+// includes the batch.
 //
 // That wait only pays under a backlog. So no batch counts as quick while there are too few events to fill one, or while each event
 // can have its own transaction.

@@ -17,8 +17,8 @@ import (
 const (
 	// busyWait is how long an event waits for other events while hasRoom is false, unless BatchConfig.Wait is set.
 	busyWait = 2 * time.Millisecond
-	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards an even share is enough, because the
-	// open transactions may have met slow effects.
+	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards a smaller batch may start (see
+	// hasRoom), because the open transactions may have met slow effects.
 	fillWait = 10 * time.Millisecond
 )
 
@@ -77,9 +77,9 @@ func (b *Batch) mustFill() bool {
 	return effectsAreQuick && !waitedEnough
 }
 
-// mayShare reports whether a batch for which hasRoom is false may still start, once it is full or has waited long enough. mayShare
-// counts only shared transactions, so that slow events in their own transactions do not stop all others.
-func (b *Batch) mayShare() bool {
+// mayStartAfterWait reports whether a batch for which hasRoom is false may still start, once it is full or has waited long enough.
+// It counts only shared transactions, so that slow events in their own transactions do not stop all others.
+func (b *Batch) mayStartAfterWait() bool {
 	if b.config.Wait > 0 {
 		return b.running < b.width() // hasRoom is always false with a Wait, so every batch starts in this way
 	}
@@ -123,7 +123,7 @@ func (b *Batch) startBatches() {
 	}
 	switch {
 	case len(b.waiting) == 0:
-	case b.mayShare():
+	case b.mayStartAfterWait():
 		b.startBatchesAfter(wait)
 	case b.quickLead > 0: // mustFill ends after fillWait
 		b.startBatchesAfter(fillWait)
@@ -136,7 +136,7 @@ func (b *Batch) ready(wait time.Duration) bool {
 		return true
 	}
 	full := len(b.waiting) >= b.size
-	return b.mayShare() && (full || time.Since(b.waiting[0].since) >= wait)
+	return b.mayStartAfterWait() && (full || time.Since(b.waiting[0].since) >= wait)
 }
 
 // startBatchesAfter calls startBatches when the oldest member has waited for wait. It sets no second timer for the same moment.

@@ -21,8 +21,8 @@
 // The command and the console use the rest. [Store.Stats], [Store.List] and [Store.Show] read dead letters. [Store.Correct] and
 // [Store.Discard] change them.
 //
-// A replay handles dead letters again. [Store.BeginReplay] freezes a selection, and a [Replayer] releases its events. The consumer's
-// [Subscriber] then emits them to the same middleware and handler.
+// A replay handles dead letters again. [Store.BeginReplay] stores the list of the selected events, and a [Replayer] makes them due.
+// The consumer's [Subscriber] then emits them to the same middleware and handler.
 package inbox
 
 // # Terms
@@ -31,6 +31,7 @@ package inbox
 //
 //	effect     The work that a caller does in the inbox's transaction. Usually that is a handler with its middleware.
 //	budget     The time that an effect may take: Limits.HandlerTimeout, or less if the caller's context ends sooner.
+//	queued row A row that an effect has passed to event.QueueInsert. The inbox inserts it after the effect.
 //	slot       The permission to use one of the pool's connections for effects.
 //	take       To write an event's row as done, in the transaction of its effect. A new event's row is inserted, and a
 //	           parked event's row is updated. An event that cannot be taken is a duplicate, or its key is blocked.
@@ -38,14 +39,19 @@ package inbox
 //	bury       To store an event as a dead letter. Each time counts as one death.
 //	follower   A blocked event. It waits behind the parked event of its key.
 //	release    To release a key is to make its first follower parked and due, or to unblock the key if it has none.
-//	           The public API has one more use: a replay releases a dead letter to its consumer.
+//	           The public API and the logs have three more uses: a replay releases a dead letter to its consumer,
+//	           ReleaseRefilled ends a hold, and to release a parked event is to end its claim.
 //	due        A parked event is due once its column due_at has passed.
+//	pause      The wait of a parked event until it is due. A consumer's pause is another thing: an operator has stopped
+//	           all its deliveries with Store.Pause.
 //	hold       A delay that keeps a refilled event from becoming due, while earlier events of its key may still arrive.
 //	wake       To wake a parked event is to end its pause early, because an event with the same error has succeeded.
 //	claim      A Subscriber's right to deliver a parked event, for a limited time. To renew a claim is to extend that time.
+//	worker     A goroutine of a Subscriber that delivers one event at a time.
 //	turn       The events of one key that a Subscriber's worker delivers in a row.
 //	sweep      A Subscriber's periodic search for keys that are blocked although they have no parked event.
 //	member     One event of a transaction that several events share.
+//	fall back  To leave a Batch, and run again in a transaction of Store.Once.
 //	lost race  A statement has failed because of another transaction, for example in a deadlock or after lock_timeout.
 //	replayed   Emitted by a Subscriber. Event.Replayed is set for every event from the inbox, not only in an operator's replay.
 //	returned   Delivered as a dead-letter record that somebody has put back on the event's topic.

@@ -41,10 +41,13 @@ func infrastructure(doing string, err error) error { return failure.Infrastructu
 
 // connect gets a connection and begins the transaction. A failure is usually an outage.
 //
-// The exception is a user's hook on the pool that refuses this event, for example because its tenant is unknown. Such a failure
-// must count. connect assumes it if a transaction without the values of ctx can begin, while one with them cannot. An outage that
-// has just ended looks the same once, so it must happen twice. The guess is wrong if the hook refuses every event, for example
-// while a service that it asks is down.
+// The exception is a user's hook on the pool that refuses this event, for example because its tenant is unknown. Such a failure must
+// count. The hook knows the event only through the values of ctx, so connect tries to begin another transaction without them. If
+// that succeeds, either the hook has refused the event, or an outage has just ended. connect blames the event only if a second try
+// has the same result.
+//
+// This guess is wrong if the hook refuses every event, for example while a service that it asks is down. Those events are then
+// blamed too.
 func (t *effectTx) connect(ctx context.Context) (err error) {
 	db, options := t.store.db, t.store.isolation.options()
 	for try := 1; ; try++ {
@@ -73,8 +76,9 @@ const sameTxSQL = "select current_setting('millrace.handling', true) is not dist
 //go:embed sql/own_row.sql
 var ownRowSQL string
 
-// observe returns the facts about a failed run that are known without asking the server. It also returns err, with advice added if
-// the effect timed out while it waited for a connection.
+// observe returns the facts about a failed run that are known without asking the server. The run is excused if it has started late,
+// so that its timeout does not count. observe also returns err, with advice added if the effect timed out while it waited for a
+// connection.
 func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 	ended := run.ctx.Err()
 	f := failure.Facts{

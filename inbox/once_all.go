@@ -18,15 +18,17 @@ import (
 )
 
 // OnceAll runs one effect for several events of a consumer, in the transaction that writes their inbox rows. The effect gets the
-// indexes of the events that are no duplicates, and is not called if there are none. Most programs use handlers.Event.OnSlice.
+// indexes of the events that are not duplicates, and is not called if there are none. Most programs use handlers.Event.OnSlice.
 //
 // Without an error, each outcome is Applied or Duplicate. After an error, pass the events to Once, or try fewer of them. The error
-// says nothing about any single event, so do not count it as an attempt. One error comes with outcomes: after ErrBlocked, the events
-// that only Once can settle are Blocked. They have a blocked key or a mismatched payload, and the effect has not run.
+// says nothing about any single event, so do not count it as an attempt. One error comes with outcomes: with ErrBlocked, the outcome
+// Blocked marks each event that has a blocked key or a mismatched payload. Pass those events to Once. The effect has not run.
 //
-// The events need different ids, and must not be returned. Either none is replayed, or all are and have one topic. A replayed event
-// whose claim has ended is Blocked. The effect waits for locks as briefly as in a Batch, and must neither commit nor roll back. A
-// panic rolls back and becomes an error.
+// The events need different ids, and none may have Event.Returned set. Set Event.Replayed for all events or for none. Replayed
+// events must all have the same topic. A replayed event that has been finished or claimed again meanwhile gets the outcome Blocked.
+//
+// The effect waits for locks as briefly as in a Batch, and must neither commit nor roll back. A panic rolls back and becomes an
+// error.
 func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx, fresh []int) error) ([]Outcome, error) {
 	if err := errors.Join(validateAll(events), limits.Validate()); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)

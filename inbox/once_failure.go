@@ -90,8 +90,8 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	t.endTx()
 	endedByEffect := f.Tx == failure.Escaped || f.Tx == failure.Ended && t.ctx.Err() == nil
 	switch {
-	case endedByEffect:
-		if t.hasRow() {
+	case endedByEffect: // only the event's row shows whether the effect has committed or rolled back
+		if t.hasCommitted() {
 			f.Tx = failure.Committed
 		}
 	case t.intact: // the effect has not ended the transaction, so it has not committed
@@ -104,6 +104,7 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	switch verdict {
 	case failure.SelfCommit:
 		t.store.reportCommit(t.event)
+		// The event's row is done, so the key must continue as it does after soleTx.commit.
 		t.handOver(false)
 		t.releaseAfterwards()
 		if f.Step != failure.Effect { // the effect itself returned nil, and only a later step has failed
@@ -115,9 +116,9 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	return verdict.Explain(err)
 }
 
-// hasRow reports whether the event's row has committed. If the query fails, hasRow logs an error. This is the only chance to warn of a
-// partial commit, because the next delivery would look like an ordinary duplicate.
-func (t *soleTx) hasRow() bool {
+// hasCommitted reports whether the event's row has committed. If the query fails, hasCommitted logs an error. This is the only
+// chance to warn of a partial commit, because the next delivery would look like an ordinary duplicate.
+func (t *soleTx) hasCommitted() bool {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
 	done, err := t.done(ctx)
@@ -137,7 +138,7 @@ func (t *soleTx) reportUnseenCommit() {
 	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
 		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
 			failure.SelfCommit.Explain(nil), t.event.logFields())
-		t.handOver(false)
+		t.handOver(false) // the row is done in either case, so the key must continue
 		t.releaseAfterwards()
 	}
 }

@@ -27,7 +27,7 @@ var (
 	ErrInvalidPayload = errors.New("invalid payload")
 
 	// errDryRun makes the transaction of a dry run roll back. It never reaches the caller.
-	errDryRun = errors.New("dry run") // rolls a correction back
+	errDryRun = errors.New("dry run")
 )
 
 // Correction is a changed payload for an event that a consumer could not handle.

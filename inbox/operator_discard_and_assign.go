@@ -170,9 +170,13 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 // empty, StateParked or StateWaiting. Blocked events keep their order, and follow the parked event of their key. An event that
 // finishes meanwhile no longer matches the filter, so the result leaves it out.
 //
-// The try is an ordinary round. It counts towards the limits of Park, and waits for a pause, a rate limit or a circuit breaker. An
-// event whose handler or call is running gets no second try, and one that a refill holds keeps its time. An event that waits between two
-// attempts may start its round again. Retry uses one transaction and writes an audit row for each event.
+// The try is an ordinary round. It counts towards the limits of Park, and still waits for a consumer's pause, a rate limit or a
+// circuit breaker.
+//
+// Retry does not change when an event is due if its handler or call is running, or if a refill holds it. But Retry cannot always
+// tell that an event waits between two attempts of a round. Such an event may start that round again.
+//
+// Retry uses one transaction and writes an audit row for each event.
 func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error) {
 	state := op.Filter.State
 	canMeanParked := state == "" || state == StateParked || state == StateWaiting

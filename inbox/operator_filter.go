@@ -50,7 +50,7 @@ type Filter struct {
 
 	// Until selects events that last became dead, parked or blocked at this time or earlier.
 	Until time.Time
-	// EventType selects by the metadata event_type, or else by name, which package cqrs sets.
+	// EventType selects by the metadata "event_type". For an event without it, the metadata "name" of package cqrs counts.
 	EventType string
 	// Error selects events whose last error contains this text. Case matters, and "…" stands for any text.
 	Error string

@@ -28,7 +28,8 @@ var replaySQL string
 var ErrNotDead = errors.New("not a dead letter")
 
 // Replay makes one dead letter due again, for its own consumer only. That consumer's Subscriber emits it with the same event_id,
-// payload and headers. The event gets one round: if it fails, it is dead again. By default, handlers.Call gives it another day.
+// payload and headers. The event gets one round: if it fails, it is dead again. The exception is a route of handlers.Call, which by
+// default retries the event for another day.
 //
 // Deliveries with the same record key wait for the event. If you replay several events of one key, the first is handled and the
 // others wait in the order they failed. If the event is parked again, its consumer's Policy decides whether they still wait. The
@@ -95,7 +96,8 @@ type ReplayRequest struct {
 	// PerSecond is how many events are released per second, at most 1,000,000. The default is 50.
 	PerSecond float64
 	// MaxErrorRatio stops the replay when more than this share of its events fail again. An event that is parked again counts as
-	// failed until it has a result, unless it has asked to wait. The default is 0.5. With 1, failures never stop the replay.
+	// failed until it has a result, unless its handler has returned event.RetryAfter. The default is 0.5. With 1, failures never stop
+	// the replay.
 	MaxErrorRatio float64
 	// MinResults is how many events must have a result before MaxErrorRatio applies. The default is 100.
 	MinResults int

@@ -35,7 +35,7 @@ var (
 var (
 	// ErrUnexpectedCount means that the number of events differs from Expect. Nothing was changed.
 	ErrUnexpectedCount = sentinel.New(sentinel.UnexpectedCount, "unexpected number of events")
-	// ErrNotStopped means that a replay cannot be resumed: it is done, or it runs and waits for no pause.
+	// ErrNotStopped means that a replay cannot be resumed: it is done, or it is running and no paused consumer blocks it.
 	ErrNotStopped = errors.New("not stopped")
 )
 
@@ -63,8 +63,9 @@ type ReplayJob struct {
 	StoppedBy string
 }
 
-// BeginReplay freezes a selection of events, in the order they failed. It releases nothing: a Replayer does that. Events that may
-// not be replayed get the result "skipped" and a reason. One transaction writes the replay, its events and an audit row.
+// BeginReplay freezes a selection: it stores the list of the events that match now, in the order they failed. It releases nothing: a
+// Replayer does that. Events that may not be replayed get the result "skipped" and a reason. One transaction writes the replay, its
+// events and an audit row.
 //
 // BeginReplay returns ErrUnexpectedCount if request.Expect is not met, and ErrNotFound if the selection is empty.
 func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (ReplayJob, error) {

@@ -172,7 +172,7 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 			return job, errors.Join(err, readErr)
 		}
 		job = read
-		// An operator's stop takes the lease away, so to drive it looks as if another process had the replay.
+		// An operator's stop takes the lease away, and r.drive then returns the same error as if another process had the replay.
 		endedByOperator := job.State != "running" && errors.Is(err, ErrReplayHeld)
 		if endedByOperator {
 			err = nil

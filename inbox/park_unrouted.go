@@ -32,8 +32,9 @@ var (
 )
 
 // attemptedSQL is the condition that a handler has already attempted the event of a claimed row. Such an event must not become a
-// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a
-// death, and excludes an error that occurred without a route (roster.NoHandler).
+// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a death,
+// but not for an error of middleware on an event that had no route. The row of such an error has roster.NoHandler in its column
+// stack.
 const attemptedSQL = "(i.error_class is not null or i.deaths > 0) and i.stack is distinct from '" + roster.NoHandler + "'"
 
 // The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.
@@ -113,7 +114,8 @@ func (k Skips) Validate() error {
 // DismissSkipped gives up events that a consumer has skipped because it had no route for them, and returns their number. No refill
 // delivers them afterwards, and only their traces still show the skip. The change and its audit row are atomic. A dry run only counts.
 //
-// It returns ErrNotFound if there is no such event, and ErrUnexpectedCount.
+// It returns ErrNotFound if there is no such event, and ErrUnexpectedCount if their number is not skips.Expect. A dry run ignores
+// Expect.
 func (s *Store) DismissSkipped(ctx context.Context, skips Skips, by By, dryRun bool) (events int, err error) {
 	err = skips.Validate()
 	if !dryRun {

@@ -16,10 +16,11 @@ import (
 
 const (
 	// turnTime is the longest time of a turn. Within a turn, take.sql searches for the follower only behind the previous event, to
-	// skip the dead index entries of finished events. It would so miss an event that an operator replays into an earlier place. Such
+	// skip the dead index entries of finished events. That search misses an event that an operator replays into an earlier place. Such
 	// an event waits for the next turn, together with all events that arrive after it, and turnTime keeps that wait short.
 	turnTime = time.Second
-	// turnEvents is the most events of a turn while other due events wait for a worker. Otherwise a long key would delay them.
+	// turnEvents is the most events of a turn while other due events wait for a worker. Otherwise a key with a long backlog would
+	// delay them.
 	turnEvents = 16
 )
 

@@ -1,8 +1,8 @@
 package inbox
 
 // A subscription has Parallelism workers of its own, four by default. After an outage, that is too few for thousands of parked
-// events. So the subscription borrows the workers that the topic's new events do not need at the moment. A worker is only a
-// permission to deliver one event at a time, and transport.Workers counts them.
+// events. So the subscription borrows the workers that the topic's new events do not need at the moment. No goroutine changes hands:
+// to borrow a worker is to get the permission to start one more, and transport.Workers counts those permissions.
 
 import (
 	"math"
@@ -13,8 +13,9 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// unlimitedBorrow is how many workers a consumer with Batch may always borrow on a pool without a limit. A consumer without Batch
-// can borrow as many by default: three quarters of 16.
+// unlimitedBorrow is how many workers a consumer with Batch may always borrow on a pool without a limit. The number is three
+// quarters of 16 workers, which is what a consumer without Batch can borrow by default. So Batch does not slow the parked events
+// down.
 const unlimitedBorrow = 12
 
 // borrowWorkers borrows the topic's idle workers, as far as the pool has connections for them. Call returnWorkers afterwards.
@@ -24,7 +25,8 @@ func (s *parkedSubscription) borrowWorkers() {
 	case s.permit.State().Applies: // only one event runs at a time
 		return
 	case s.workers == nil || s.workers.Waits:
-		// There is nothing to borrow, or the workers mostly wait without a connection. The pool then sets no limit.
+		// There is nothing to borrow, or the workers mostly wait for a call or for the rate limit. They hold no connection during that
+		// wait, so the size of the pool does not limit how many are borrowed.
 	case connections > 0:
 		// More workers than slots for retries would only wait. A pool of 30 has 28 slots, and 21 of them for retries. With 4 workers of
 		// its own, the subscription borrows up to 17.
