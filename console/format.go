@@ -57,7 +57,7 @@ func tone(state string) string {
 	switch state {
 	case "done", "sent", "live", "up to date", "balanced", "sending":
 		return "good"
-	case "dead", "dead letters", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending", "refused", "stuck", "outcome unknown":
+	case "dead", "dead letters", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending", "refused", "stuck", "outcome unknown", "poisoned":
 		return "bad"
 	case "parked", "blocked", "retrying", "paused", "pending", "behind", "running", "catching up", "stopping", "cancelling", "interrupted", "overdue", "group not found":
 		return "warn"

@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/views/poison"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -39,7 +40,7 @@ type Facts struct {
 	waits      []progress.Wait
 	troubled   []progress.Wait  // those that need a person
 	skips      []roster.Skipped // of types that have a route now
-	unconsumed []eventlog.Unconsumed
+	unconsumed []poison.Topic
 	upkeep     retention.Pace
 }
 
@@ -86,10 +87,13 @@ func (f *Facts) judgeSkips() Result {
 func (s *Source) readUnconsumed(ctx context.Context, f *Facts) error {
 	alone, err := eventlog.InUse(ctx, s.db, s.schema)
 	if alone {
-		f.unconsumed, err = eventlog.UnconsumedTopics(ctx, s.db, s.schema)
+		f.unconsumed, err = poison.UnconsumedTopics(ctx, s.db, s.schema)
 	}
 	return err
 }
+
+// Unconsumed returns the topics of the condition of that name.
+func (f Flow) Unconsumed() []poison.Topic { return f.facts.unconsumed }
 
 func (f *Facts) judgeUnconsumed() Result {
 	if len(f.unconsumed) == 0 {
@@ -101,8 +105,13 @@ func (f *Facts) judgeUnconsumed() Result {
 	for _, topic := range f.unconsumed {
 		topics, c.lines = append(topics, topic.String()), append(c.lines, Line{"Topic has no consumer: " + topic.Topic, "lag"})
 	}
-	advice := strings.Join(topics[:min(len(topics), maxSymptoms)], ", ") + ". " + eventlog.UnconsumedAdvice(f.unconsumed)
+	named := strings.Join(topics[:min(len(topics), maxSymptoms)], ", ")
+	advice := named + ". " + poison.Advice(f.unconsumed)
 	c.Detail = "Nobody consumes " + advice + "."
+	if remedy := poison.Remedy(f.unconsumed); remedy != "" { // the console cuts a long detail
+		c.Detail = "Nobody consumes " + named + ". Poison messages are failed events."
+		c.Outlook = "Not by itself. " + remedy + "."
+	}
 	return Result{fmt.Sprintf("topics without a consumer: %d, such as %s", len(topics), advice), []Concern{c}}
 }
 

@@ -1,0 +1,11 @@
+-- Lists the poison copies of some events, also those that were published again.
+-- $1 event_ids, $2 for each a prefix of its copies' ids. Rows: the original's event_id, the copy's, time, topic, the topic of the
+-- failure, handler, whether it is a poison message; the oldest first. Index: outbox_pkey.
+select wanted.original, o.event_id, o.created_at, o.topic,
+       coalesce(o.metadata ->> 'topic_poisoned', ''), coalesce(o.metadata ->> 'handler_poisoned', ''), {{poison}}
+  from unnest($1::text[], $2::text[]) wanted (original, prefix)
+ cross join lateral (
+       select event_id, created_at, topic, metadata from {{schema}}.outbox
+        where event_id > wanted.prefix and event_id < wanted.prefix || 'g' offset 0) o
+ where o.metadata ->> 'millrace_poisoned_id' = wanted.original
+ order by o.created_at

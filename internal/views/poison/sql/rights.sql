@@ -1,0 +1,12 @@
+-- Says what this role may read. A refused statement would abort the caller's transaction, and older tables may lack a part.
+-- No parameters. One row: whether it may read copies, the list of copies with derived ids, and refills. Indexes: the catalog's.
+with readable as materialized (
+  select wanted.relation || '.' || attname as name
+    from unnest(array['outbox', 'outbox_copy', 'inbox', 'inbox_topic', 'audit']) wanted (relation)
+    join pg_attribute on attrelid = to_regclass('{{schema}}.' || wanted.relation)
+   where has_column_privilege(attrelid, attnum, 'SELECT')
+)
+select names @> '{outbox.metadata}',
+       names @> '{outbox_copy.original}',
+       names @> '{inbox.handled_before, inbox.skip, inbox_topic.consumer, audit.detail}'
+  from (select array(select name::text from readable) as names) r
