@@ -140,7 +140,10 @@ func TestAFailingOrAbsentReaderIsNotCatchingUp(t *testing.T) {
 
 	s.exec("update millrace.inbox set updated_at = updated_at - interval '1 hour'")
 	member.PurgeTopicsFromConsuming(topic)
-	shows("Consumer " + group + " does not read " + topic + "; 1,000 events wait")
+	page = shows("Consumer " + group + " does not read " + topic + "; 1,000 events wait")
+	forget := "millrace retention forget " + group + " --topic " + topic
+	require.Contains(t, page, forget)
+	require.Contains(t, s.get("consumers"), forget)
 }
 
 func TestADeadMemberIsNotBlamedOnTheHandler(t *testing.T) {

@@ -124,3 +124,21 @@ func TestUpkeepThatNeverFinishedCountsFromItsStart(t *testing.T) {
 		}
 	}
 }
+
+func TestOneAlertNamesTheTopicsThatARunningConsumerHasDropped(t *testing.T) {
+	const within = 15 // minutes
+	for lag, want := range map[string]struct{ alert, severity, summary string }{
+		"4x100": {"MillraceConsumerDown", "page", "No process of consumer mails reads refunds, returns, and 8 records wait for it."},
+		"0x100": {"MillraceConsumerAbsent", "ticket", "No process of consumer mails reads refunds, returns; no record waits for it yet."},
+	} {
+		var series []string
+		for _, topic := range []string{"returns", "refunds"} {
+			dropped := mails + `,topic="` + topic + `"`
+			series = append(series, of("group_members", "0x100", dropped), of("group_lag", lag, dropped))
+		}
+		rung, _ := ring(t, ruleByRule, within, 0, series)
+		require.Len(t, rung, 1)
+		require.Equal(t, want.summary, rung[0].summary)
+		require.Equal(t, map[string]string{"alertname": want.alert, "severity": want.severity, "job": "relay", "consumer": "mails"}, rung[0].labels.Map())
+	}
+}

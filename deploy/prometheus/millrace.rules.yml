@@ -288,6 +288,7 @@ groups:
           summary: Kafka has no group for consumer {{ $labels.consumer }}, so no alert sees its lag.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracegroupmissing
 
+      # The summary asks for the topics. As a label, they would make one stopped consumer page once for each topic.
       - alert: MillraceConsumerDown
         expr: |
           sum by (job, consumer) (millrace:group_lag and max by (job, consumer, topic) (max_over_time(millrace_group_members[1m])) == 0) > 0
@@ -296,7 +297,10 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: No process runs consumer {{ $labels.consumer }}, and {{ $value }} records wait for it.
+          summary: >-
+            No process of consumer {{ $labels.consumer }} reads
+            {{- range $n, $t := printf "max by (topic) (max_over_time(millrace_group_members{job=%q,consumer=%q}[1m])) == 0" $labels.job $labels.consumer | query | sortByLabel "topic" }}
+            {{- if $n }},{{ end }} {{ $t | label "topic" }}{{ else }} its topic{{ end }}, and {{ $value }} records wait for it.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerdown
 
       - alert: MillraceConsumerAbsent
@@ -307,7 +311,10 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: No process runs consumer {{ $labels.consumer }}; no record waits for it yet.
+          summary: >-
+            No process of consumer {{ $labels.consumer }} reads
+            {{- range $n, $t := printf "max by (topic) (max_over_time(millrace_group_members{job=%q,consumer=%q}[1m])) == 0" $labels.job $labels.consumer | query | sortByLabel "topic" }}
+            {{- if $n }},{{ end }} {{ $t | label "topic" }}{{ else }} its topic{{ end }}; no record waits for it yet.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millraceconsumerabsent
 
       # This needs no metrics of the consumer, which may hang, restart all the time, or not be scraped.

@@ -112,8 +112,9 @@ func evaluate(t *testing.T, within, recovery int, series ...string) (first map[s
 
 // notification is an alert that begins to fire.
 type notification struct {
-	labels labels.Labels
-	minute int
+	labels  labels.Labels
+	minute  int
+	summary string
 }
 
 // order is the order of evaluations.
@@ -152,7 +153,7 @@ func ring(t *testing.T, o order, within, recovery int, series []string) (rung []
 				active = append(active, alert.Name())
 			}
 			if a.State == rules.StateFiring && a.FiredAt.Equal(at) {
-				rung = append(rung, notification{a.Labels, step / minutes(1)})
+				rung = append(rung, notification{a.Labels, step / minutes(1), a.Annotations.Get("summary")})
 				require.NotContains(t, a.Annotations.Get("summary"), "error")
 				require.NotContains(t, a.Annotations.Get("summary"), "no value")
 				require.Contains(t, []string{"page", "ticket"}, a.Labels.Get("severity"))

@@ -5,8 +5,11 @@ package cli_test
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -38,4 +41,39 @@ func TestLagShowsTheDatabasesConsumersBeforeOtherGroups(t *testing.T) {
 	require.Equal(t, foreign, document.Groups[0].Group)
 	require.NotContains(t, lag().stdout, "other group", "only a database tells which groups are its own")
 	require.NotContains(t, lag("--database-url", testkit.DSN(t)).stdout, "other group", "this database has no tables")
+}
+
+func TestADroppedTopicIsNamedAndForgottenAlone(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	live, dropped, name := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t)
+	const unread = 3
+	minutesAgo(t, dropped, unread)
+	for _, topic := range []string{live, dropped} {
+		commitOffset(t, name, topic, 0, 0)
+		testkit.Exec(t, db, "insert into millrace.retention_consumer (consumer, topic) values ($1, $2)", name, topic)
+	}
+	testkit.Client(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(live), kgo.DisableAutoCommit())
+	environment := append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn)
+	forget := "retention forget " + name + " --topic " + dropped + " --reason R"
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		report := run(t, command(t, millrace, environment, "doctor", "--json")).stdout
+		assert.Regexp(c, "running consumer does not read: 1, such as "+name+" on "+dropped+".*"+forget, report)
+		assert.NotContains(c, report, "no process runs")
+	}, time.Minute, 200*time.Millisecond)
+	lag := func() string { return says(t, environment, 0, "lag --group "+name) }
+	require.NotContains(t, lag(), "other group")
+
+	says(t, environment, 0, forget)
+	first, last, _ := strings.Cut(lag(), "other group")
+	require.Contains(t, first, live+" ")
+	require.NotContains(t, first, dropped+" ")
+	require.Contains(t, last, dropped+" ")
+	require.NotContains(t, last, live+" ")
+	require.Regexp(t, `"lag": ?0\b`, says(t, environment, 0, "top --json --interval 100ms"))
+
+	var document lagDocument
+	run(t, command(t, millrace, environment, "lag", "--json", "--group", name)).document(t, &document)
+	require.Len(t, document.Groups, 1)
+	require.EqualValues(t, unread, document.Groups[0].Lag, "JSON keeps all of the group's topics")
 }

@@ -12,14 +12,22 @@ import (
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
-// markForeign marks the groups that are no consumers of the database. A cluster also has the groups of other services.
+// markForeign marks the groups that are no consumers of the database, because a cluster also has the groups of other services. It also
+// marks the topics that a consumer no longer reads.
 func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string) error {
 	consumers, err := progress.ConsumerNames(ctx, db, schema)
 	if err != nil {
 		return err
 	}
+	forgotten, err := progress.ReadForgotten(ctx, db, schema)
+	if err != nil {
+		return err
+	}
 	for n, g := range r.Groups {
 		r.Groups[n].foreign = !slices.Contains(consumers, g.Group)
+		for i, p := range g.Partitions {
+			g.Partitions[i].forgotten = forgotten.Has(g.Group, p.Topic)
+		}
 	}
 	return nil
 }
@@ -29,7 +37,7 @@ func (r lagReport) show(t table.Writer) {
 	t.AppendHeader(lagHeader("group"))
 	for _, g := range r.Groups {
 		if !g.foreign {
-			g.addRows(t)
+			g.part(func(p partitionLag) bool { return !p.forgotten }).addRows(t)
 		}
 	}
 	if t.Length() > 0 {
@@ -47,15 +55,25 @@ func (r lagReport) show(t table.Writer) {
 func (r lagReport) showForeign(t table.Writer) {
 	t.AppendHeader(lagHeader("other group"))
 	for _, g := range r.Groups {
-		if g.foreign {
+		dropped := g.part(func(p partitionLag) bool { return p.forgotten })
+		switch {
+		case g.foreign:
 			g.addRows(t)
+		case len(dropped.Partitions) > 0:
+			dropped.addRows(t)
 		}
 	}
-	t.SetCaption("These groups belong to other services, read without Millrace, or were forgotten. The first table has this database's consumers.")
+	t.SetCaption("These groups belong to other services, read without Millrace, or were forgotten for that topic. The first table has this database's consumers.")
 }
 
 func lagHeader(group string) table.Row {
 	return table.Row{group, "topic", "partition", "end", "committed", "lag", "oldest unfinished", ""}
+}
+
+// part returns the group with only some of its partitions, for a table.
+func (g groupLag) part(keep func(partitionLag) bool) groupLag {
+	g.Partitions = slices.DeleteFunc(slices.Clone(g.Partitions), func(p partitionLag) bool { return !keep(p) })
+	return g
 }
 
 func (g groupLag) addRows(t table.Writer) {

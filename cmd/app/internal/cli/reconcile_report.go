@@ -220,7 +220,7 @@ func (r reconcileTable) show(t table.Writer) {
 		t.AppendRow(table.Row{ledger.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
 	}
 	if r.expired() {
-		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget if the consumer was added or renamed since"})
+		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget --topic if the consumer was added or renamed since"})
 	}
 	for _, o := range r.OpenTransactions {
 		t.AppendRow(table.Row{"open transaction", o.ID, fmt.Sprintf("%s old, process %d %s", age(o.AgeMS), o.PID, o.Application)})
