@@ -139,6 +139,7 @@ func TestPublishCallsDoNotHoldEachOtherUp(t *testing.T) {
 	messages[1] = event.New("test", make([]byte, 10_000), event.PartitionKey("k"), event.WithID("too-large"))
 	err = p.Publish(topic, messages...)
 	require.ErrorIs(t, err, kafka.ErrTooLarge)
+	require.ErrorContains(t, err, "TOPIC.dlq", "a dead letter's record is as large as its event")
 	require.ErrorIs(t, err, event.ErrNotAttempted)
 	require.ErrorContains(t, err, "too-large")
 	require.ErrorContains(t, err, messages[2].UUID)

@@ -210,7 +210,8 @@ func (p *Producer) items(
 		it.body = bodySize(it.record)
 		it.size = recordSize(it.body)
 		if it.err == nil && batchOverhead+it.size > limit {
-			it.err = event.Permanent(event.Classify(fmt.Errorf("%w: %d bytes, the limit is %d: to allow more, raise the topic's max.message.bytes, "+
+			it.err = event.Permanent(event.Classify(fmt.Errorf("%w: %d bytes, the limit is %d: to allow more, raise max.message.bytes "+
+				"of the topic and of its dead-letter topic (TOPIC.dlq by default) or poison topic, "+
 				"and then MaxMessageBytes (kafka.max_message_bytes), and MaxRequestBytes if you have set it", ErrTooLarge, batchOverhead+it.size, limit), "too_large"))
 		}
 		items[i] = it

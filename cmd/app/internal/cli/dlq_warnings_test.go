@@ -42,6 +42,8 @@ func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
 	require.NoError(t, os.WriteFile(dir+"/payload", make([]byte, 1_100_000), 0o600))
 	require.NoError(t, os.WriteFile(dir+"/larger.yaml", []byte("kafka: {max_message_bytes: 2000000}"), 0o600))
 	correct := []string{"dlq", "correct", "e-1", "--raw", "--payload", dir + "/payload", "--reason", "r"}
-	require.Regexp(t, "MaxMessageBytes.*kafka.max_message_bytes", do(1, correct...).stderr)
+	refusal := do(1, correct...).stderr
+	require.Regexp(t, "MaxMessageBytes.*kafka.max_message_bytes", refusal)
+	require.Contains(t, refusal, "TOPIC.dlq", "a dead letter's record is as large as its event")
 	do(0, append(correct, "--config", dir+"/larger.yaml")...)
 }

@@ -49,7 +49,8 @@ func parse(record input.Record, maxBytes int) (*fileEvent, error) {
 	if e.msg.Payload, err = takePayload(fields); err != nil {
 		errs = append(errs, err)
 	} else if size := len(e.msg.Payload); size > maxBytes {
-		errs = append(errs, fmt.Errorf("payload has %d bytes, the limit is %d: shorten it, or raise kafka.max_message_bytes", size, maxBytes))
+		errs = append(errs, fmt.Errorf("payload has %d bytes, the limit is %d: shorten it, or raise the broker's limit for the topic and for its "+
+			"dead-letter topic (TOPIC.dlq by default), and then kafka.max_message_bytes", size, maxBytes))
 	}
 	if isRecord(fields) {
 		if err := e.setRecord(fields); err != nil {
