@@ -25,7 +25,8 @@ const (
 	coordinatorLook = 5 * time.Second
 )
 
-var errRebalancing = errors.New("the group waits for a killed or slow member: set SubscriberConfig.InstanceID, or lower SessionTimeout")
+var errRebalancing = errors.New("the group waits for a killed or slow member. " + transport.SessionAdvice +
+	". An InstanceID helps only a process that restarts under the same name")
 
 // membership tracks how long a subscription has waited to join its group. A member that got no partitions has joined.
 type membership struct {
