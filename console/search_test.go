@@ -150,3 +150,26 @@ func TestOnlyAReaderOfPayloadsSearchesThem(t *testing.T) {
 	require.Contains(t, log.String(), "outbox_shard")
 	require.NotRegexp(t, "xxx|787878", log.String())
 }
+
+func TestAnEmptyResultNamesTheSearchOfMetadata(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	require.Contains(t, s.get("search?q=customer-815"), "--metadata")
+	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains=customer-815"), "--metadata")
+	require.NotContains(t, s.expect(http.StatusOK, "payloads", "contains=xxx"), "--metadata")
+}
+
+func TestARefusalOverPlainHTTPNamesAProxyThatChangesTheHost(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	const form, keptHost = "contains=xxx", "http://example.com" // the host of httptest's requests
+	require.Equal(t, http.StatusOK, s.send(console.Operator, "payloads", form, "Origin", keptHost).Code)
+
+	proxied := s.send(console.Operator, "payloads", form, "Origin", "http://console.example")
+	require.Equal(t, http.StatusForbidden, proxied.Code)
+	require.Contains(t, proxied.Body.String(), "a proxy must keep the Host header")
+
+	foreign := s.send(console.Operator, "payloads", form, "Origin", "https://other.example", "Sec-Fetch-Site", "cross-site")
+	require.Equal(t, http.StatusForbidden, foreign.Code)
+	require.NotContains(t, foreign.Body.String(), "proxy")
+}

@@ -41,8 +41,12 @@ const mayReadPayloadsSQL = `select o.payload is null from {{schema}}.outbox o, {
 // ErrPayloadsHidden means that the database role may not read payloads. A match would tell it what they contain.
 var ErrPayloadsHidden = errors.New("only a role that may read the payloads of outbox and inbox, such as an operator's, can search them")
 
-// NoPayloadMatches explains an empty result.
-const NoPayloadMatches = "The text must match byte by byte, so case, spaces and JSON's escapes matter. Compressed, encrypted and base64 payloads do not match."
+// These texts explain an empty result.
+const (
+	NoPayloadMatches = "The text must match byte by byte, so case, spaces and JSON's escapes matter. Compressed, encrypted and base64 payloads do not match. " +
+		TryMetadata
+	TryMetadata = "To search a message's own metadata, run: millrace event search --metadata KEY=VALUE"
+)
 
 // A step reads some rows in one statement. The size of payloads is unknown, so the number of rows follows the time that a step takes.
 const (

@@ -101,6 +101,8 @@ func TestEventsAreFoundByTheirPayload(t *testing.T) {
 	}{
 		{do(0, "event", "search", "--contains", "secret-4711", "--limit", "1"), "--continue " + first.Continue},
 		{do(0, "event", "search", "--contains", "secret-4712"), "base64"},
+		{do(0, "event", "search", "--contains", "secret-4712"), "--metadata"},
+		{do(0, "event", "search", "--contains", "secret-4712", "--id", "a"), "--metadata"},
 		{do(2, "event", "search", "--contains", "secret-4711", "--continue", "x"), "Copy the whole value"},
 		{do(2, "event", "search", "--continue", "1"), "need --contains"},
 		{operate(t, testkit.As(t, dsn, migrations.Peer))(1, "event", "search", "--contains", "secret-4711"), "may read the payloads"},
