@@ -52,8 +52,13 @@ func (e Event) Poisoned() bool { return len(e.Open()) > 0 }
 
 // Open returns the open poison messages, the oldest first.
 func (e Event) Open() (open []Copy) {
+	lastOn := map[string]time.Time{} // by topic
 	for _, c := range e.copies {
-		if c.isPoison && !e.requeuedAfter(c) && !e.allHandledAfter(c) {
+		lastOn[c.topic] = c.at
+	}
+	for _, c := range e.copies {
+		requeued := lastOn[c.failedOn].After(c.at) // each consumer of that topic gets the event again
+		if c.isPoison && !requeued && !e.allHandledAfter(c) {
 			open = append(open, c)
 		}
 	}
@@ -67,11 +72,6 @@ func (e Event) Open() (open []Copy) {
 		}
 	}
 	return open
-}
-
-// requeuedAfter reports whether the event has returned to the topic of the failure, where each consumer gets it again.
-func (e Event) requeuedAfter(c Copy) bool {
-	return slices.ContainsFunc(e.copies, func(later Copy) bool { return later.topic == c.failedOn && later.at.After(c.at) })
 }
 
 // allHandledAfter reports whether each consumer that may have written the message has handled the event again since.

@@ -26,6 +26,7 @@ var (
 	namedRefillsSQL string
 )
 
+// derivedSQL reads the whole table, which has rows only for copies with derived ids.
 const derivedSQL = `select original, id_prefix from {{schema}}.outbox_copy where original = any($1::text[])`
 
 // Read returns those of the events that have poison copies, by event_id. It leaves out what the role may not read: without an
@@ -82,18 +83,20 @@ func (r *reader) readCopies(ctx context.Context, ids pq.StringArray) error {
 	if err != nil {
 		return err
 	}
-	return r.each(ctx, copiesSQL, []any{originals, prefixes}, func(scan postgres.Scan) error {
-		var original string
-		var c Copy
-		if err := scan(&original, &c.ID, &c.at, &c.topic, &c.failedOn, &c.Handler, &c.isPoison); err != nil {
-			return err
-		}
-		c.derived = header.IDPrefix(c.ID) != header.CopyPrefix(original)
-		e := r.events[original]
-		e.copies = append(e.copies, c)
-		r.events[original] = e
-		return nil
-	})
+	type row struct {
+		Copy
+		original string
+	}
+	rows, err := collect(ctx, r, func(c *row) []any {
+		return []any{&c.original, &c.ID, &c.at, &c.topic, &c.failedOn, &c.Handler, &c.isPoison}
+	}, copiesSQL, originals, prefixes)
+	for _, c := range rows {
+		c.derived = header.IDPrefix(c.ID) != header.CopyPrefix(c.original)
+		e := r.events[c.original]
+		e.copies = append(e.copies, c.Copy)
+		r.events[c.original] = e
+	}
+	return err
 }
 
 // prefixes returns the starts of the ids of the events' copies, and the event of each.
@@ -105,60 +108,59 @@ func (r *reader) prefixes(ctx context.Context, ids pq.StringArray) (originals, p
 	if !r.seesDerived {
 		return originals, prefixes, nil
 	}
-	err = r.each(ctx, derivedSQL, []any{ids}, func(scan postgres.Scan) error {
-		var original, prefix string
-		if err := scan(&original, &prefix); err != nil {
-			return err
-		}
-		originals = append(originals, original)
-		prefixes = append(prefixes, prefix)
-		return nil
-	})
+	type row struct{ original, prefix string }
+	rows, err := postgres.Collect(ctx, r.db, func(d *row) []any { return []any{&d.original, &d.prefix} }, postgres.Statement(derivedSQL, r.schema), ids)
+	for _, d := range rows {
+		originals = append(originals, d.original)
+		prefixes = append(prefixes, d.prefix)
+	}
 	return originals, prefixes, err
 }
 
 func (r *reader) readResults(ctx context.Context, ids pq.StringArray) error {
-	return r.each(ctx, resultsSQL, []any{ids}, func(scan postgres.Scan) error {
-		var id string
-		var row Result
-		if err := scan(&id, &row.Consumer, &row.Topic, &row.done, &row.written, &row.changed, &row.handledBefore); err != nil {
-			return err
-		}
-		e := r.events[id]
-		e.Results = append(e.Results, row)
-		r.events[id] = e
-		return nil
-	})
+	type row struct {
+		Result
+		id string
+	}
+	rows, err := collect(ctx, r, func(i *row) []any {
+		return []any{&i.id, &i.Consumer, &i.Topic, &i.done, &i.written, &i.changed, &i.handledBefore}
+	}, resultsSQL, ids)
+	for _, i := range rows {
+		e := r.events[i.id]
+		e.Results = append(e.Results, i.Result)
+		r.events[i.id] = e
+	}
+	return err
 }
 
 // readNamedRefills is needed only for events that several consumers have.
 func (r *reader) readNamedRefills(ctx context.Context, ids pq.StringArray) error {
-	subjects := map[string]bool{}
+	var subjects pq.StringArray
 	for _, e := range r.events {
-		for _, row := range e.Results {
-			if len(e.Results) > 1 && row.handledBefore != nil {
-				subjects[row.Consumer+"/"+row.Topic] = true
+		for _, result := range e.Results {
+			subject := result.Consumer + "/" + result.Topic
+			if len(e.Results) > 1 && result.handledBefore != nil && !slices.Contains(subjects, subject) {
+				subjects = append(subjects, subject)
 			}
 		}
 	}
 	if len(subjects) == 0 {
 		return nil
 	}
-	arguments := []any{pq.StringArray(slices.Collect(maps.Keys(subjects))), ids}
-	return r.each(ctx, namedRefillsSQL, arguments, func(scan postgres.Scan) error {
-		var id, consumer string
-		var at time.Time
-		if err := scan(&id, &consumer, &at); err != nil {
-			return err
+	type row struct {
+		id, consumer string
+		at           time.Time
+	}
+	rows, err := collect(ctx, r, func(a *row) []any { return []any{&a.id, &a.consumer, &a.at} }, namedRefillsSQL, subjects, ids)
+	for _, refill := range rows {
+		results := r.events[refill.id].Results
+		if n := slices.IndexFunc(results, func(result Result) bool { return result.Consumer == refill.consumer }); n >= 0 {
+			results[n].namedRefills = append(results[n].namedRefills, refill.at)
 		}
-		rows := r.events[id].Results
-		if n := slices.IndexFunc(rows, func(row Result) bool { return row.Consumer == consumer }); n >= 0 {
-			rows[n].namedRefills = append(rows[n].namedRefills, at)
-		}
-		return nil
-	})
+	}
+	return err
 }
 
-func (r *reader) each(ctx context.Context, statement string, arguments []any, row func(postgres.Scan) error) error {
-	return postgres.Each(ctx, r.db, postgres.Statement(statement, r.schema), arguments, row)
+func collect[T any](ctx context.Context, r *reader, places func(*T) []any, statement string, arguments ...any) ([]T, error) {
+	return postgres.CollectPlanned(ctx, r.db, postgres.IndexScans, places, postgres.Statement(statement, r.schema), arguments...)
 }

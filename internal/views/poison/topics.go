@@ -64,8 +64,7 @@ func (t *Topic) findRepaired(ctx context.Context, db postgres.Querier, schema st
 	}
 	t.unsure = !r.seesRefills
 	type message struct{ id, original string }
-	messages, err := postgres.Collect(ctx, db, func(m *message) []any { return []any{&m.id, &m.original} },
-		postgres.Statement(newestSQL, schema), t.Topic, maxChecked)
+	messages, err := collect(ctx, r, func(m *message) []any { return []any{&m.id, &m.original} }, newestSQL, t.Topic, maxChecked)
 	if err != nil || len(messages) == 0 {
 		return err
 	}
