@@ -19,12 +19,7 @@ with page as materialized (
   select p.*, coalesce(x.kafka_partition, r.partition) as partition, coalesce(x.kafka_offset, r."offset") as "offset", r.sent_at,
          r.partition as first_partition, r."offset" as first_offset, x.kafka_offset is not null as resent
     from page p
-   cross join lateral (
-         select b.topic, nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset", b.sent_at
-           from {{schema}}.outbox_receipt_batch b
-          cross join lateral (select array_position(b.positions, p.position) as i) a
-          where b.shard = p.shard and b.bucket = p.position >> 10 and a.i is not null and pg_visible_in_snapshot(b.xid, $1::text::pg_snapshot)
-          order by b.id limit 1) r
+   cross join lateral {{first_visible_receipt}} r
     left join lateral (
          select x.kafka_partition, x.kafka_offset from {{schema}}.ledger_resend x
           where x.shard = p.shard and x.position = p.position and x.result = 'sent' order by x.sent_at desc limit 1) x on true
@@ -49,7 +44,7 @@ select json_build_object(
          'events', coalesce((select json_agg(json_build_object(
              'shard', shard, 'position', position, 'event_id', event_id, 'key', partition_key, 'partition', partition, 'offset', "offset", 'bytes', bytes,
              'sent_at', floor(extract(epoch from sent_at) * 1000000)::bigint, 'scheduled', deliver_at > created_at,
-             'due_at', floor(extract(epoch from least(greatest(created_at, deliver_at, 'epoch'), sent_at)) * 1000000)::bigint,
+             'due_at', {{due_at}},
              'first', case when resent then json_build_object('partition', first_partition, 'offset', first_offset) end,
              'restored', created_at < (select restored_until from {{schema}}.ledger_control),
              'type', event_type, 'erased', jsonb_typeof(erasure) = 'object', 'hash', erasure ->> 'sha256')

@@ -6,10 +6,5 @@ select p.topic, p.event_id, r.partition, r."offset", floor(extract(epoch from gr
        o.created_at < (select restored_until from {{schema}}.ledger_control) is true, coalesce(r.sent_at, o.created_at) < $4::timestamptz
   from picked p
  cross join lateral (select o.created_at from {{schema}}.outbox o where o.shard = p.shard and o.position = p.position offset 0) o
-  left join lateral (
-       select nullif(b.kafka_partitions[a.i], -1) as partition, nullif(b.kafka_offsets[a.i], -1) as "offset", b.sent_at
-         from {{schema}}.outbox_receipt_batch b
-        cross join lateral (select array_position(b.positions, p.position) as i) a
-        where b.shard = p.shard and b.bucket = p.position >> 10 and a.i is not null
-        order by b.id limit 1) r on true
+  left join lateral {{first_receipt}} r on true
  where not p.left_out and o.created_at < 'infinity'
