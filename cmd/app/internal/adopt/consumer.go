@@ -51,8 +51,8 @@ type group struct {
 	name     string
 	next     map[int32]int64 // committed offsets
 	members  bool            // on any topic
-	reading  bool
-	millrace bool // its members use the balancer of package kafka, which is not Sarama's default
+	reading  bool            // a member reads the topic, or may do so
+	millrace bool            // its members use the balancer of package kafka, which is not Sarama's default
 }
 
 func (j *job) readGroup(ctx context.Context, name string) (g group, err error) {
@@ -245,6 +245,22 @@ func (j *job) importConsumer(ctx context.Context) error {
 	return j.advance(ctx, old, own)
 }
 
+// runsInOwnGroup reports whether Millrace's consumer reads the topic in its own group. If that group has the old one's name, its
+// members could also be the old consumer. Then only their balancer tells.
+func runsInOwnGroup(old, own group) bool {
+	hasMillraceBalancer := own.millrace
+	isSeparateGroup := own.name != old.name
+	return own.reading && (hasMillraceBalancer || isSeparateGroup)
+}
+
+// runsInOldGroup reports whether the old group's members are a router that has added Dedup. Kafka cannot tell that router from the old
+// consumer, but the inbox can: it has rows that the import did not write. handled counts them. A rollback removes the imported rows,
+// so after it the members count as the old consumer again.
+func runsInOldGroup(old group, hasImportedRows bool, handled int64) bool {
+	usesInbox := handled > 0
+	return old.reading && usesInbox && hasImportedRows
+}
+
 // rollBackConsumer requires that the committed offsets agree with the inbox, because the old consumer reads only the offsets.
 func (j *job) rollBackConsumer(ctx context.Context) error {
 	old, own, err := j.groups(ctx, true)
@@ -262,12 +278,14 @@ func (j *job) rollBackConsumer(ctx context.Context) error {
 	}
 	var waiting, beyond, dead, handled int64
 	err = postgres.QueryRow(ctx, j.db, j.onInbox(inboxStateSQL), j.consumer, j.topics[0], string(next)).Scan(&j.report.Pending, &waiting, &beyond, &dead, &handled)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case len(own.next) == 0 && j.report.Pending == 0:
+	}
+	hasImportedRows := j.report.Pending > 0
+	switch {
+	case len(own.next) == 0 && !hasImportedRows:
 		return fmt.Errorf("%w: consumer %q has neither offsets nor imported rows on topic %s", command.ErrNotFound, j.consumer, j.topics[0])
-	case own.reading && (own.millrace || own.name != old.name), old.reading && handled > 0 && j.report.Pending > 0:
+	case runsInOwnGroup(old, own), runsInOldGroup(old, hasImportedRows, handled):
 		j.report.problemf("Consumer %q is running. Stop it first.", j.consumer)
 	case old.members && len(j.ahead(own, old)) > 0:
 		j.report.problemf("Group %q has members, so Kafka refuses to move its offsets. Stop them first.", old.name)
