@@ -2,15 +2,26 @@
 //
 //	go test -tags gate ./integration/plans
 //
-// The tests count what an event reads in a small and a large backlog, under three kinds of statistics. To pass them, write each read so
-// that only one index can serve it well.
+// The tests count what an event reads in a small and a large backlog, under three kinds of statistics. With old statistics, the planner
+// may take an index that fits only a part of the condition, and then read the whole backlog for each event. So write each read in a
+// way that only one index can serve well.
 //
-// To read a row by its key, compare the whole primary key. Hide all else that another index has: "consumer = (select $1::text)", or
-// "(state = 'parked') is true". For several keys, use a subquery for each, with "offset 0" so that it cannot become a join.
+// # One row by its key
 //
-// To read any other rows, order by exactly the index's columns, and add a limit. An earlier statement of the transaction selects
-// {{by_index}}, but never before a handler runs. postgres.CollectPlanned does that for one read. A function has those settings in its
-// set clauses.
+// Compare every column of the primary key. Then hide from the planner what would make another index look good:
+//
+//	consumer = (select $1::text)   the planner does not know a subquery's value, so it cannot take that value for a rare one
+//	(state = 'parked') is true     no index matches this form, not even a partial one on state = 'parked'
+//
+// For several keys, read each in a subquery of its own. End it with "offset 0", so that the planner cannot turn it into a join.
+//
+// # Any other rows
+//
+// Order by exactly the index's columns, and add a limit. Select {{by_index}} in an earlier statement of the transaction, which turns
+// the planner's other methods off. Never do that before a handler runs, because its statements would get those settings too.
+// postgres.CollectPlanned does it for one read. An SQL function has the same settings in its set clauses.
+//
+// # Small tables
 //
 // On a table of a few pages, every plan looks cheap, and a session keeps its plans. So package router analyses a consumers' table that has
 // outgrown that size. Add such tables to the function renew_statistics.
