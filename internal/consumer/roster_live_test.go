@@ -14,8 +14,8 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// signs sends a heartbeat as 0.4.0 does. Each process has a route for the type that bears its name.
-func signs(t *testing.T, db *sql.DB, name string) {
+// heartbeat sends a heartbeat as 0.4.0 does. Each process has a route for the type that bears its name.
+func heartbeat(t *testing.T, db *sql.DB, name string) {
 	t.Helper()
 	testkit.Exec(t, db, `select millrace.declare_consumers(md5($1)::uuid, $1, jsonb_build_array(jsonb_build_object(
 		'consumer', 'mail', 'topic', 'orders', 'types', array[$1], 'others', false, 'starting', true)))`, name)
@@ -35,15 +35,15 @@ func TestSilenceCountsOnlyWhileOthersReachTheDatabase(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	testkit.Exec(t, db, "create or replace function millrace.clock() returns timestamptz language sql as $$select timestamptz '2030-01-01'$$")
-	signs(t, db, "canary")
-	signs(t, db, "old")
+	heartbeat(t, db, "canary")
+	heartbeat(t, db, "old")
 	passes(t, db, "1 hour")
 	require.Equal(t, []string{"canary", "old"}, live(t, db), "nobody is back yet")
 
-	signs(t, db, "restarted")
+	heartbeat(t, db, "restarted")
 	for range 4 {
 		passes(t, db, "10 s")
-		signs(t, db, "old")
+		heartbeat(t, db, "old")
 	}
 	require.Equal(t, []string{"canary", "old", "restarted"}, live(t, db))
 	passes(t, db, "10 s")
@@ -73,9 +73,9 @@ func TestAnUpgradeKeepsTheDeclaredProcesses(t *testing.T) {
 	require.True(t, found)
 	db, _ := testkit.Database(t)
 	testkit.Exec(t, db, script+last)
-	signs(t, db, "dead")
+	heartbeat(t, db, "dead")
 	passes(t, db, "55 s")
-	signs(t, db, "old")
+	heartbeat(t, db, "old")
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 	passes(t, db, "1 hour")
 	require.Equal(t, []string{"old"}, live(t, db))

@@ -5,27 +5,27 @@ import (
 	"slices"
 )
 
-// SignsSQL returns rows for Signs.Fields.
+// HeartbeatsSQL returns rows for Heartbeats.Fields.
 //
-//go:embed sql/signs.sql
-var SignsSQL string
+//go:embed sql/heartbeats.sql
+var HeartbeatsSQL string
 
-// Signs counts the processes of a consumer and topic by their heartbeats in the database.
-type Signs struct {
+// Heartbeats counts the processes of a consumer and topic by their heartbeats in the database.
+type Heartbeats struct {
 	consumer, topic string
 	heard, silent   int
 }
 
-// Fields returns the targets for a row of SignsSQL.
-func (s *Signs) Fields() []any { return []any{&s.consumer, &s.topic, &s.heard, &s.silent} }
+// Fields returns the targets for a row of HeartbeatsSQL.
+func (h *Heartbeats) Fields() []any { return []any{&h.consumer, &h.topic, &h.heard, &h.silent} }
 
 // Dead reports whether a process has fallen silent and is still in its group. Kafka shows such a member like any other.
-func (m Members) Dead(group, topic string, signs []Signs) bool {
+func (m Members) Dead(group, topic string, heartbeats []Heartbeats) bool {
 	if m.Rebalancing(group) {
 		return false // the members' topics are unknown
 	}
-	return slices.ContainsFunc(signs, func(s Signs) bool {
-		return s.consumer == group && s.topic == topic && s.silent > 0 && members(m.groups[group], topic) > s.heard
+	return slices.ContainsFunc(heartbeats, func(h Heartbeats) bool {
+		return h.consumer == group && h.topic == topic && h.silent > 0 && members(m.groups[group], topic) > h.heard
 	})
 }
 

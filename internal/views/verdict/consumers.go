@@ -185,5 +185,5 @@ func (c *Consumer) runs() {
 // waitsForMember reports whether a dead member delays the consumer's events. A rebalance that delays little does not count.
 func (c *Consumer) waitsForMember(f *Flow, members progress.Members) bool {
 	idle := c.LastActive == nil || f.Now.Sub(*c.LastActive) > present/2
-	return c.State == "behind" && (members.Dead(c.Name, c.Topic, f.signs) || members.Rebalancing(c.Name) && (idle || c.Lag >= smallLag))
+	return c.State == "behind" && (members.Dead(c.Name, c.Topic, f.heartbeats) || members.Rebalancing(c.Name) && (idle || c.Lag >= smallLag))
 }
