@@ -52,7 +52,7 @@ func (s *groupSubscription) groupOptions() []kgo.Opt {
 	options := []kgo.Opt{
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {
 			s.member.end()
-			s.signMember()
+			s.enlistMember()
 		}),
 		kgo.OnPartitionsRevoked(leaving(s.revoked)),
 		kgo.OnPartitionsLost(leaving(s.lost)),

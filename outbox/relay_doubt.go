@@ -41,5 +41,5 @@ func (s *session) endDoubt(renewed time.Time) {
 	}
 	s.right = newSendRight(s.keeper.lease)
 	// Without its lock, the process must withdraw its names now. By its next look, others could still end the renewed lease.
-	presence.Of(s.sub.db, s.sub.config.Schema).Sign()
+	presence.Of(s.sub.db, s.sub.config.Schema).Enlist()
 }

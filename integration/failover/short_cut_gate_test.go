@@ -44,11 +44,11 @@ func startBehindSidecar(t *testing.T, start starter) *sidecar {
 	s.stats = start(t, pool, s.publisher, outbox.SubscriberConfig{DirectURL: proxied, Lease: longLease})
 	writeState(t, s.db, "0")
 	awaitSent(t, s.db)
-	s.awaitSigned(1)
+	s.awaitEnlisted(1)
 	return s
 }
 
-func (s *sidecar) awaitSigned(relays int) {
+func (s *sidecar) awaitEnlisted(relays int) {
 	testkit.AwaitQuery(s.t, s.db, relays, patience, tick, "select count(*) from millrace.process_presence")
 }
 
@@ -71,7 +71,7 @@ func TestARelayThatLooksKilledSendsNoOldEventAfterItsSuccessor(t *testing.T) {
 			t.Parallel()
 			s := startBehindSidecar(t, start)
 			startRelay(t, s.db, kafkaAt(t, s.brokers...), outbox.SubscriberConfig{DirectURL: s.dsn})
-			s.awaitSigned(2)
+			s.awaitEnlisted(2)
 
 			s.stopWhileSending("1")
 			writeState(t, s.db, "2")

@@ -32,16 +32,16 @@ func TestEventsContinueAfterAKillWithoutWaitingForATimeout(t *testing.T) {
 func takeOverTwice(t *testing.T, broker pipeline.Broker) {
 	s := newService(t, broker)
 	settings := replica{DSN: s.dsn, Consumer: s.consumer, Topic: s.queued.Topic, Broker: broker, Brokers: s.config.Brokers, Timeouts: longTimeout}
-	awaitSigned := func(processes int) {
-		s.await("relays and consumers have signed", patience, func() bool { return s.count("millrace.process_presence") == 2*processes })
+	awaitEnlisted := func(processes int) {
+		s.await("relays and consumers have enlisted", patience, func() bool { return s.count("millrace.process_presence") == 2*processes })
 	}
 	killFirst := settings.start(t)
 	s.write(20, 24)
 	killSecond := settings.start(t)
-	awaitSigned(2)
+	awaitEnlisted(2)
 
 	killFirst()
-	awaitSigned(1)
+	awaitEnlisted(1)
 	s.awaitRecovery(20, patience)
 
 	killSecond()
@@ -71,7 +71,7 @@ func TestAMemberWithoutATransactionIsTakenOverLater(t *testing.T) {
 	testkit.Run(t, p)
 	testkit.Run(t, router)
 	const relayAndMembers = 3
-	s.await("all have signed", patience, func() bool { return s.count("millrace.process_presence") == relayAndMembers })
+	s.await("all have enlisted", patience, func() bool { return s.count("millrace.process_presence") == relayAndMembers })
 
 	// No process holds this lock. The first look may still follow trouble, and then deletes all such names at once.
 	const addAbsent = "insert into millrace.process_presence (scope, name, lock) values ($1, $2, 1), ($3, $4, 1)"

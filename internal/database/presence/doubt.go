@@ -10,7 +10,7 @@ const doubtAfter = 1500 * time.Millisecond
 func (p *Process) expectDoubt() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.doubt == nil && p.signed.Load() {
+	if p.doubt == nil && p.enlisted.Load() {
 		p.doubt = time.AfterFunc(doubtAfter, p.warnHolders)
 	}
 }

@@ -12,18 +12,18 @@ import (
 func TestAProcessDoubtsOnceAndOnlyWhileItLooksKilled(t *testing.T) {
 	const earliestTakeover = (killedAfter - 1) * interval
 	for name, c := range map[string]struct {
-		signed, recovers bool
-		doubts           int64
+		enlisted, recovers bool
+		doubts             int64
 	}{
-		"it stays cut off":    {signed: true, doubts: 1},
-		"it recovers in time": {signed: true, recovers: true},
+		"it stays cut off":    {enlisted: true, doubts: 1},
+		"it recovers in time": {enlisted: true, recovers: true},
 		"it has no names":     {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var doubts atomic.Int64
 				p := &Process{holders: []*Holder{{}, {Doubt: func() { doubts.Add(1) }}}}
-				p.signed.Store(c.signed)
+				p.enlisted.Store(c.enlisted)
 				p.Lost()
 				<-time.After(interval)
 				p.Lost() // a further failure must not postpone the doubt

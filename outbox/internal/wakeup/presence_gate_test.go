@@ -65,7 +65,7 @@ func start(t *testing.T, driver, dsn, scope, name string) *process {
 	return p
 }
 
-// looking is called once for each look, and for each Sign.
+// looking is called once for each look, and for each Enlist.
 func (p *process) looking() string {
 	p.looks.Add(1)
 	return p.name
@@ -111,7 +111,7 @@ func (p *process) releasesNothing() {
 	require.Empty(p.t, p.hasReleased())
 }
 
-func awaitSigned(t *testing.T, db *sql.DB, names string) {
+func awaitEnlisted(t *testing.T, db *sql.DB, names string) {
 	t.Helper()
 	testkit.AwaitQuery(t, db, names, patience, tick, "select concat(string_agg(name, ' ' order by name)) from millrace.process_presence")
 }
@@ -126,10 +126,10 @@ func TestTheWorkOfAKilledProcessIsReleasedOnceByItsOwnScope(t *testing.T) {
 			victim := start(t, driver, relay, presence.RelayScope, "victim")
 			survivor := start(t, driver, relay, presence.RelayScope, "survivor")
 			member := start(t, driver, testkit.As(t, dsn, migrations.Consumer), presence.GroupScope("billing"), "member")
-			awaitSigned(t, db, "member survivor victim")
+			awaitEnlisted(t, db, "member survivor victim")
 
 			victim.kill()
-			awaitSigned(t, db, "member survivor")
+			awaitEnlisted(t, db, "member survivor")
 			require.Equal(t, []string{"victim"}, survivor.hasReleased())
 			require.Len(t, survivor.log.Lines("was killed"), 1)
 			require.Empty(t, member.hasReleased())
@@ -138,7 +138,7 @@ func TestTheWorkOfAKilledProcessIsReleasedOnceByItsOwnScope(t *testing.T) {
 }
 
 // After 60 looks, an absent name is deleted. So it outlasts the new names only if they neither wait for looks nor count as looks.
-func TestANewNameIsSignedBetweenTheLooks(t *testing.T) {
+func TestANewNameIsEnlistedBetweenTheLooks(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	p := start(t, "pgx", dsn, presence.RelayScope, "relay")
@@ -148,7 +148,7 @@ func TestANewNameIsSignedBetweenTheLooks(t *testing.T) {
 	defer presence.Watch(p.db, "millrace", presence.Holder{Scope: presence.GroupScope("billing"), Name: name, Logger: &p.log})()
 	for range 65 {
 		id.Add(1)
-		presence.Of(p.db, "millrace").Sign()
+		presence.Of(p.db, "millrace").Enlist()
 		testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) from millrace.process_presence where name = $1", name())
 	}
 	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.process_presence where name = 'absent'"))
@@ -189,7 +189,7 @@ func TestALivingProcessIsNotTakenForDead(t *testing.T) {
 			relay := testkit.As(t, dsn, migrations.Relay)
 			living := start(t, "pgx", relay, presence.RelayScope, "living")
 			other := start(t, "pgx", relay, presence.RelayScope, "other")
-			awaitSigned(t, db, "living other")
+			awaitEnlisted(t, db, "living other")
 			trouble(t, db, living, other)
 			other.releasesNothing()
 		})
@@ -202,7 +202,7 @@ func TestRepeatedCutsDoNotDelayTheLock(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	living := start(t, "pgx", dsn, presence.RelayScope, "living")
 	other := start(t, "pgx", dsn, presence.RelayScope, "other")
-	awaitSigned(t, db, "living other")
+	awaitEnlisted(t, db, "living other")
 	living.fillPool()
 	for range 8 { // a pause that doubled each time would reach 5 s
 		testkit.EventuallyEqual(t, 1, living.connection.Load, patience, tick)
@@ -219,11 +219,11 @@ func TestTheRowsOfAnotherDatabaseOrAnEarlierServerProveNothing(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.process_presence (scope, name, lock, database, server_started) values
 		('relay', 'copied', 1, 'original', default), ('relay', 'restarted', 2, default, now() - interval '1 year'), ('relay', 'killed', 3, default, default)`)
 	successor := start(t, "postgres", dsn, presence.RelayScope, "successor")
-	awaitSigned(t, db, "successor")
+	awaitEnlisted(t, db, "successor")
 	require.Equal(t, []string{"killed"}, successor.hasReleased())
 }
 
-func TestAProcessThatCannotHoldTheLockListensAndSignsNothing(t *testing.T) {
+func TestAProcessThatCannotHoldTheLockListensAndEnlistsNothing(t *testing.T) {
 	t.Parallel()
 	for name, address := range map[string]func(t *testing.T, db *sql.DB, dsn string) string{
 		"behind a pooler": func(t *testing.T, _ *sql.DB, dsn string) string { return testkit.PgBouncer(t, dsn) },
@@ -235,30 +235,30 @@ func TestAProcessThatCannotHoldTheLockListensAndSignsNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db, dsn := testkit.MigratedDatabase(t)
-			unsigned := start(t, "postgres", address(t, db, dsn), presence.RelayScope, "unsigned")
+			unlisted := start(t, "postgres", address(t, db, dsn), presence.RelayScope, "unlisted")
 			other := start(t, "postgres", dsn, presence.RelayScope, "other")
-			awaitSigned(t, db, "other")
+			awaitEnlisted(t, db, "other")
 			require.Equal(t, 1, testkit.Scan[int](t, db, `select count(distinct (classid, objid)) from pg_locks l
 				join pg_database d on d.oid = l.database where locktype = 'advisory' and datname = current_database()`))
-			require.Zero(t, unsigned.looks.Load())
-			unsigned.kill()
+			require.Zero(t, unlisted.looks.Load())
+			unlisted.kill()
 			other.releasesNothing()
 		})
 	}
 }
 
-func TestARoleSignsOnlyTheWorkThatItCanDo(t *testing.T) {
+func TestARoleEnlistsOnlyTheWorkThatItCanDo(t *testing.T) {
 	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	relay := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Relay))
 	consumer := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Consumer, migrations.Writer))
-	const sign = "insert into millrace.process_presence (scope, name, lock) values ('%s', 'name', 1)"
+	const enlist = "insert into millrace.process_presence (scope, name, lock) values ('%s', 'name', 1)"
 	for scope, roles := range map[string]struct{ may, mayNot *sql.DB }{
 		presence.RelayScope: {relay, consumer}, presence.CursorScope: {consumer, relay}, presence.GroupScope("billing"): {consumer, relay},
 	} {
-		_, err := roles.mayNot.ExecContext(t.Context(), fmt.Sprintf(sign, scope))
+		_, err := roles.mayNot.ExecContext(t.Context(), fmt.Sprintf(enlist, scope))
 		require.ErrorContains(t, err, "permission denied")
-		testkit.Exec(t, roles.may, fmt.Sprintf(sign, scope))
+		testkit.Exec(t, roles.may, fmt.Sprintf(enlist, scope))
 	}
 	for _, statement := range []string{"update millrace.process_presence set lock = 2", "update millrace.outbox_relay set lease_until = now()"} {
 		_, err := consumer.ExecContext(t.Context(), statement)
