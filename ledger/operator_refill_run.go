@@ -42,9 +42,9 @@ type refillRun struct {
 	store  *inbox.Store
 	ends   []partitionEnd
 	uptake uptake
-	room   int          // events that may be added before the waiting ones are counted again
-	lease  *lease.Lease // the hold on the keys
-	done   atomic.Int64 // events of this job that are in the inbox
+	room   int            // events that may be added before the waiting ones are counted again
+	lease  *lease.Renewer // the hold on the keys
+	done   atomic.Int64   // events of this job that are in the inbox
 
 	binaryKeys map[string]string // the inbox's key for each key that the outbox stores in Base64
 }

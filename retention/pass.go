@@ -56,7 +56,7 @@ type pass struct {
 	asOf   time.Time // zero = now
 	cuts   cuts
 	result Result
-	lease  *lease.Lease
+	lease  *lease.Renewer
 	looked time.Time     // the last check of the pressure
 	took   time.Duration // the last statement; zero before the first
 

@@ -1,7 +1,7 @@
 // Package transport has what Millrace's publishers and subscribers exchange with their callers beyond Watermill's interfaces:
 //
 //   - the confirmed partitions of a topic, from the relay to the Kafka publisher,
-//   - the [Lease] under which messages may be sent, from the relay or a repair to the Kafka publisher,
+//   - the [LeaseSignal] that says how long messages may be sent, from the relay or a repair to the Kafka publisher,
 //   - errors that blame neither the event nor the broker, from any publisher to the relay,
 //   - the wait for a consumer group, from the Kafka subscriber to metrics and health checks,
 //   - the cause [ErrCut], from a subscriber that cancels a message's context to the consumer,

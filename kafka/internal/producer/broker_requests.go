@@ -60,7 +60,7 @@ type parcel struct {
 	partition int32
 	batch     []byte
 	records   int
-	lease     transport.Lease
+	lease     transport.LeaseSignal
 	withheld  bool        // its request was written without it; see produceRequest
 	sent      bool        // it was put into a request, so the broker may have it; guarded by the sender's mutex
 	answer    chan answer // has room for one answer

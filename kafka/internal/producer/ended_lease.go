@@ -1,6 +1,6 @@
 package producer
 
-// This file stops the messages of a relay or a repair whose lease has ended (transport.Lease). The producer looks at the lease before it
+// This file stops the messages of a relay or a repair whose lease has ended (transport.LeaseSignal). The producer looks at the lease before it
 // takes an item from the queue, before each try, and once more when the connection is ready. It still waits for the answer to a request
 // that it has written, because a receipt saves a duplicate.
 

@@ -19,7 +19,7 @@ import (
 type item struct {
 	index    int // its place among the messages of its Publish or Produce call
 	series   series
-	lease    transport.Lease // nil unless a relay or a repair sends it
+	lease    transport.LeaseSignal // nil unless a relay or a repair sends it
 	eventID  string
 	record   *kgo.Record
 	body     int   // see bodySize
