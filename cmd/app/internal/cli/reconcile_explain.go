@@ -72,7 +72,7 @@ Exit codes: 5 no such finding, 6 the count differs.`,
 		RunE: a.reconcile(func(ctx context.Context, l *ledger.Ledger, args []string) (err error) {
 			if len(args) == 2 {
 				request.Subject = args[1]
-				a.Changes = args[1:] // most subjects are event ids
+				a.IDsToChange = args[1:] // most subjects are event ids
 			}
 			report := explainReport{Kind: request.Kind, Subject: request.Subject, Topic: request.Topic, DryRun: f.DryRun}
 			if report.Findings, err = l.ExplainAll(ctx, request); err != nil {

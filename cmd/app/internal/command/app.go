@@ -39,8 +39,8 @@ type App struct {
 	Resume string // what to say after an interrupt
 	Serves bool   // a signal is the normal end of the command, and a failure during shutdown is an error
 
-	// Changes are the ids of the events that the command is asked to change. If it fails, WithDatabase looks for short ids among them.
-	Changes []string
+	// IDsToChange are the events that the command is asked to change. If it fails, WithDatabase looks for short ids among them.
+	IDsToChange []string
 
 	// DefaultLog makes Logger use slog's default logger, whose lines look like those of a user's program on the same terminal.
 	DefaultLog bool

@@ -292,7 +292,7 @@ func (a *App) WithDatabase(
 		}
 	}
 	err = f(ctx, db, c, s)
-	return a.askForWholeIDs(ctx, IDs{DB: db, Schema: c.Schema}, err)
+	return a.askForWholeIDs(ctx, IDs{DB: db, Schema: c.Schema}, a.IDsToChange, err)
 }
 
 // nobody is the user that PostgreSQL runs as when root starts it. Root gives its directories to this user.
