@@ -63,6 +63,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 	}
 	cmd.Flags().StringVar(&run, "run", "", "id of the run (default: the newest)")
 	cmd.Flags().StringVar(&kind, "kind", "", "only findings of this kind, such as missing_in_topic")
+	command.MarkFilters(cmd.Flags(), "kind")
 	cmd.Flags().BoolVar(&all, "all", false, "also findings that are part of another")
 	storeFlags(cmd)
 	return cmd

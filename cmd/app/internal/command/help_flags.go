@@ -1,7 +1,6 @@
 package command
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -21,8 +20,17 @@ const (
 	outputFlags     = "Output"
 )
 
-// filterUsage matches the help of a filter, such as "only events of this topic" or "with --handled: only this type".
-var filterUsage = regexp.MustCompile(`^(with --[^:]+: )?only `)
+// isFilter is the annotation for a flag that narrows what a command selects.
+const isFilter = "filter"
+
+// MarkFilters puts flags under the heading of filters. Call it after they are defined.
+func MarkFilters(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		if err := flags.SetAnnotation(name, isFilter, []string{"true"}); err != nil {
+			panic(err) // only an undefined flag causes an error
+		}
+	}
+}
 
 func headingOf(f *pflag.Flag) string {
 	switch {
@@ -32,7 +40,7 @@ func headingOf(f *pflag.Flag) string {
 		return connectionFlags
 	case slices.Contains([]string{"output", "json", "log-level", "log-format", "help"}, f.Name):
 		return outputFlags
-	case filterUsage.MatchString(f.Usage):
+	case f.Annotations[isFilter] != nil:
 		return filterFlags
 	}
 	return ownFlags
