@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/presence"
-	"github.com/millrace-go/millrace/outbox/internal/wakeup"
+	"github.com/millrace-go/millrace/internal/process/nudge"
 )
 
 // sendRight is a session's right to send. It ends with the lease, and is suspended during a doubt.
@@ -30,7 +30,7 @@ func (r sendRight) inDoubt() bool { return !r.doubted.IsZero() }
 func (s *session) beginDoubt() {
 	s.right.doubted = time.Now()
 	s.right.cancel()
-	wakeup.Nudge(s.sub.freed)
+	nudge.Send(s.sub.freed)
 }
 
 // endDoubt lets the session send again if a successful renewal was sent during the doubt.

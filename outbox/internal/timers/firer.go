@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/process/nudge"
 )
 
 const (
@@ -48,10 +50,7 @@ func (f *Firer) Notice(lastID int64) {
 	if lastID == 0 || f.lastID.Swap(lastID) == lastID {
 		return
 	}
-	select {
-	case f.changed <- struct{}{}:
-	default:
-	}
+	nudge.Send(f.changed)
 }
 
 // RunOnce fires the timers that are due and not busy.
