@@ -35,7 +35,7 @@ type Stray struct {
 	Owner     string // the owner of the outbox, quoted if necessary
 	Statement string // gives it to Owner
 	Breaks    string // a view or function that uses it with the rights of a role that has none; may be empty
-	Grant     string // must run first, or only a superuser may run Statement; empty if Owner may create objects in the schema
+	Grant     string // must run before Statement; empty if Owner may create objects in the schema, or if a superuser asks
 }
 
 // Strays lists the strays of a schema, in the order in which their statements must run.

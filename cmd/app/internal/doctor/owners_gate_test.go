@@ -74,3 +74,19 @@ func TestAnAdministratorWhoIsNoSuperuserCanFollowTheAdviceForAnOwnerWithoutCreat
 	follow("schema.owners") // changes the owner
 	p.becomes(before, map[string]doctor.Status{})
 }
+
+func TestASuperuserMendsMixedOwnersInOneStepWithoutAGrant(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.Database(t)
+	owner := testkit.Role(t, dsn)
+	testkit.Exec(t, db, "create schema millrace; grant all on schema millrace to "+owner)
+	asOwner := testkit.Open(t, "postgres", testkit.Login(t, dsn, owner, testkit.RolePassword))
+	require.NoError(t, migrations.Up(t.Context(), asOwner, migrations.Config{}))
+	p := newPatientOn(t, db, dsn)
+	p.execute("revoke create on schema millrace from " + owner + "; alter table millrace.inbox_call owner to current_user")
+
+	statements := advice(t, p.examine()["schema.owners"])
+	require.NotContains(t, statements, "grant")
+	p.execute(statements)
+	require.Equal(t, doctor.OK, p.examine()["schema.owners"].Status)
+}

@@ -13,7 +13,7 @@ select o.name, o.owner::regrole::text, outbox.owner::regrole::text,
                  -- A view calls functions with its reader's rights.
                  else exists (select from pg_rewrite r join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
                                where r.ev_class = u.id and d.refclassid = 'pg_class'::regclass and d.refobjid = o.id and o.id <> u.id) end),
-       case when has_schema_privilege(outbox.owner, '{{schema}}'::regnamespace, 'create') then ''
+       case when has_schema_privilege(outbox.owner, '{{schema}}'::regnamespace, 'create') or current_setting('is_superuser')::boolean then ''
             else format('grant create on schema %s to %s;', '{{schema}}'::regnamespace, outbox.owner::regrole) end
   from object o, object outbox
  where outbox.kind = 'table' and outbox.name = 'outbox' and o.owner <> outbox.owner and not o.follows_table
