@@ -136,3 +136,17 @@ func TestADefaultDoesNotOverrideTheService(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 3*time.Second, config.ConnectTimeout)
 }
+
+func TestAnEmptyModeInAListOfKeywordsOverridesNothing(t *testing.T) {
+	t.Setenv("PGSSLMODE", "require")
+	for address, want := range map[string]string{
+		"host=db.example sslmode=verify-full sslmode=''":            "verify-full",
+		"sslmode='' host=db.example sslmode='' user=app sslmode=":   "require",
+		"sslmode='' host=db.example sslmode=verify-full sslmode=''": "verify-full",
+	} {
+		config, err := postgres.ParsePGX(address)
+		require.NoError(t, err, address)
+		require.Equal(t, "db.example", config.Host, address)
+		require.Equal(t, want, testkit.ModeOfPGX(&config.Config), address)
+	}
+}
