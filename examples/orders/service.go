@@ -57,7 +57,7 @@ func (s *Service) Apply(ctx context.Context, o Operation) (Changed, error) {
 		}
 		return err
 	})
-	if errors.Is(err, outbox.ErrOutcomeUnknown) {
+	if errors.Is(err, outbox.ErrOutcomeUnknown) && !errors.Is(err, outbox.ErrTxEnded) {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // the end of ctx may be the cause
 		defer cancel()
 		outcome, lookupErr := s.tables.Lookup(asking, s.db, o.ID)
