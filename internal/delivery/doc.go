@@ -1,26 +1,62 @@
-// Package delivery is the consumer's core. It takes a message from its arrival to its acknowledgement, in four steps:
+// Package delivery is the consumer's core. It takes a message from its arrival to its ack, in four steps:
 //
-//	identify  identify.go  Which event is this, and for which consumer?
-//	admit     admit.go     Once for a delivery: an operator's pause, a crash note. For each attempt: a permit, the end of an outage.
-//	attempt   retry.go     Attempts follow each other until one succeeds, or their budget is used up.
-//	          attempt.go   Each has a time limit, and survives a panic. It returns a [Result] or an error.
-//	          effect.go    Each runs the handler in the transaction of the event's inbox row. routes.go finds that handler.
-//	          unrouted.go  Without a handler, the event is skipped, or left to another process.
-//	          call_state.go    A rate limit or a call puts a wait or the call between two transactions.
-//	          no_transaction.go    With NoTransaction, a user's router is the handler, and the row follows its ack.
-//	settle    settle.go    Every way in which a delivery can end. Package fate chooses among them.
-//	          park_recovery.go    Parked events get early rounds, so that they continue soon after their fault.
+//	identify  Which event is this, and for which consumer?
+//	admit     May it run now? It waits for an operator's pause, the crash guard, a permit and the end of an outage.
+//	attempt   The handler runs in the transaction of the event's inbox row. A failed attempt is retried.
+//	settle    An event that has not taken effect is parked, becomes a dead letter, or is delivered again.
 //
-// Begin with [Subscription.Emit], which sends a message to a user's router. There, the pipeline's Middleware calls [Subscription.Serve],
-// and a [Consumer] runs the steps in order. A [Delivery] carries the state from step to step.
+// A [Consumer] runs the steps in order, and a [Delivery] carries the state from step to step. On a user's router, [Subscription.Emit]
+// sends the message, and the pipeline's Middleware calls [Subscription.Serve]. Under Consume, Millrace's own router calls
+// [Consumer.Handle]. Package middleware wraps single steps for a user's own chain.
 //
-// Under Consume, Millrace's own router calls [Consumer.Handle]. Package middleware wraps single steps for a user's own chain.
-// A [SliceTaker] identifies and admits many events like a Consumer, and commits them at once. It leaves each failure to the Consumer.
+// # The order in which to read the files
 //
-// A delivery is one arrival of an event at a consumer. A permit allows one attempt within the consumer's Parallelism. An effect is a
-// handler's writes in the transaction of the inbox row. A handler run is one way through the middleware to the route, in one
-// transaction, and an event of a call has two. A delivery waits at the throttle for its circuit breaker and its rate limit. A gathered
-// skip shares one INSERT with others, and a presumed skip is inserted before middleware has run. Stock means Watermill's own, unchanged.
+// The way of an ordinary event:
+//
+//  1. consumer.go, delivery.go and result.go connect the steps.
+//  2. identify.go and admit.go are the first two steps.
+//  3. retry.go, attempt.go, effect.go, effect_run.go and routes.go make the attempts.
+//  4. settler.go and settle.go end the delivery, with park.go and dead_letter.go.
+//  5. subscription.go, message_state.go and middleware.go connect all that to a user's router.
+//
+// Each other group adds one feature. Read it when you need it, and begin with the file that is named here:
+//
+//	no_transaction.go  consumers without a transaction; other_stage.go has the switch to transactions
+//	follow_up.go       the events that a handler writes
+//	call_state.go      rate limits, and calls to other systems
+//	unrouted.go        events without a route
+//	slice_taker.go     several events in one call of a handler
+//	crash_guard.go     events that crash the process
+//	own_chain.go       a user's own chain; paused_chain.go has its wait during a pause
+//
+// # Terms
+//
+// DESIGN.md has the glossary of the whole project. These terms are used only in the code:
+//
+//   - A delivery is one arrival of an event at a consumer. A message is answered when it is acked or nacked.
+//   - An effect is a handler's writes in the transaction of the inbox row.
+//   - A permit allows one attempt to run within a limit, such as the consumer's Parallelism.
+//   - A claim is a process's right to deliver a parked event. A lease is its right to make an event's call. Both end after a time, and a
+//     renewal extends that time. Event.Replayed is true for every claimed event, whether it was parked, replayed or refilled.
+//   - A stop is a shutdown or a rebalance. It ends a delivery's waits with errStopping, and lets a running handler finish.
+//   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts after a cut, because
+//     the handler may have hidden the error of a cancelled call (internal/transport/cut.go).
+//   - A message steps aside when it only waits for its inbox row. It stays unanswered, but the next message of its key may run.
+//   - A returned record is a dead-letter record that someone has put back on its event's topic.
+//   - Foreign middleware is any middleware that is not Millrace's. A stock part is Watermill's own, unchanged.
+//
+// # Ids
+//
+// The key of an inbox row is the consumer's name and a row id. Two deliveries with the same key are duplicates. For example:
+//
+//	the record                                  its row id
+//	has the event_id "42"                       "42"
+//	has no event_id, but a UUID                 the UUID on a user's router; with NoTransaction, a derived id (other_stage.go)
+//	has neither                                 a derived id: "derived:" and a hash of topic, partition, offset, time and payload
+//	has "42" again, but with another payload    "mismatch:" and a hash, as a dead letter
+//	the same, with NoTransaction                a spare id: "derived:" and a hash of "42", topic and payload; the handler runs
+//
+// # Error texts
 //
 // Do not change the texts of errors, or their prefixes such as "middleware:". Stored dead letters are grouped by those texts.
 package delivery

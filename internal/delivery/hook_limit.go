@@ -16,11 +16,14 @@ type HookLimit struct {
 	Timeout  time.Duration
 }
 
-// Run calls a hook with a deadline on the message's context. A hook that ignores the deadline counts as a hanging handler.
+// Run calls a hook with a deadline on the message's context. If the hook ignores the deadline, Health reports it like a handler that hangs.
 func (h HookLimit) Run(msg *message.Message, hook func()) {
 	record, _ := Locate(msg.Context())
 	_, parked := inbox.ReplayedFromContext(msg.Context())
-	defer h.Activity.Call(activity.Event{Event: LogKeys(msg, h.Consumer), Partition: record.Partition, Parked: parked}, h.Timeout).End()
-	defer Limit(msg, h.Timeout).End()
+	watched := activity.Event{Event: LogKeys(msg, h.Consumer), Partition: record.Partition, Parked: parked}
+	span := h.Activity.Call(watched, h.Timeout)
+	defer span.End()
+	limit := Limit(msg, h.Timeout)
+	defer limit.End()
 	hook()
 }

@@ -1,5 +1,15 @@
 package delivery
 
+// This file reads the key, partition, offset and time of a record that Watermill's own ("stock") Kafka subscriber has delivered. Millrace
+// needs them to keep the order of a key, and to derive an id for a record without one.
+//
+// That subscriber stores them in the message's context. Its context keys are the numbers 1 to 4 of an unexported type
+// (pkg/kafka/context.go). Importing its getters would build a Kafka client into every program. So this file finds that type by reflection,
+// in the first context that has such a key, and makes equal keys from it. A program whose own context type hides those keys must call
+// event.ContextWithDelivery.
+//
+// An adapter package could replace the reflection, but a program that forgot the adapter would lose its derived ids.
+
 import (
 	"context"
 	"errors"
@@ -14,11 +24,6 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
-// Watermill's Kafka subscriber stores a record's place in the context, under the numbers 1 to 4 of an unexported type
-// (pkg/kafka/context.go). Importing its getters would build a Kafka client into every program. So this file takes the type from the
-// first context that has such a key, and makes equal keys from it. A program whose own context type hides those keys must call
-// event.ContextWithDelivery. An adapter package could replace the reflection, but a program that forgot the adapter would lose the ids
-// derived from Kafka offsets.
 const (
 	stockKafkaPackage = "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	stockKafkaKeyType = "contextKey"
@@ -27,10 +32,11 @@ const (
 	maxContextSteps = 10_000
 )
 
+// stockKafkaKeys are the subscriber's context keys.
 type stockKafkaKeys struct{ partition, offset, timestamp, key any }
 
-// knownKafkaKeys is nil until the process has seen a message of Watermill's Kafka subscriber. It is global because each
-// middleware derives ids from that subscriber's offsets.
+// knownKafkaKeys is nil until the process has seen a message of Watermill's Kafka subscriber. It is global because every middleware needs
+// the keys, and they share no value that could hold them.
 var knownKafkaKeys atomic.Pointer[stockKafkaKeys]
 
 // ForgetKafkaKeys makes the next message of Watermill's Kafka subscriber the first one of the process, for a test.
@@ -77,8 +83,10 @@ var (
 // of context.WithValue, because other goroutines may be writing the rest.
 type keySearch struct{ steps int }
 
+// in returns the subscriber's key type if v or a context inside it has such a key, and otherwise nil.
 func (s *keySearch) in(v reflect.Value) (found reflect.Type) {
-	if s.steps++; s.steps > maxContextSteps {
+	s.steps++
+	if s.steps > maxContextSteps {
 		return nil
 	}
 	switch v.Kind() {
@@ -87,7 +95,8 @@ func (s *keySearch) in(v reflect.Value) (found reflect.Type) {
 			return s.in(v.Elem())
 		}
 	case reflect.Slice, reflect.Array:
-		for i := 0; found == nil && v.Type().Elem().Implements(contextType) && i < v.Len(); i++ {
+		holdsContexts := v.Type().Elem().Implements(contextType)
+		for i := 0; holdsContexts && found == nil && i < v.Len(); i++ {
 			found = s.in(v.Index(i))
 		}
 	case reflect.Struct:
