@@ -134,7 +134,7 @@ var bugs = []bug{
 		name: "a suspect runs with other events", what: "a healthy event becomes a dead letter because another one crashed their process",
 		edits: []edit{
 			{"internal/delivery/crash_guard.go", "enter(d.ctx, wholeProcess, aloneWait)", "enter(d.ctx, 1, aloneWait)"},
-			{"internal/delivery/crash_guard.go", "e, wholeProcess), nil\n		}\n		running.Release(wholeProcess)", "e, 1), nil\n		}\n		running.Release(1)"},
+			{"internal/delivery/crash_guard.go", "e, wholeProcess), nil\n		}\n		processGate.Release(wholeProcess)", "e, 1), nil\n		}\n		processGate.Release(1)"},
 		},
 		scenarios: []scenario{in("./middleware", "TestOnlyTheEventThatCrashesItsProcessBecomesADeadLetter")},
 	},
