@@ -37,13 +37,24 @@
 //   - An effect is a handler's writes in the transaction of the inbox row.
 //   - A permit allows one attempt to run within a limit, such as the consumer's Parallelism.
 //   - A claim is a process's right to deliver a parked event. A lease is its right to make an event's call. Both end after a time, and a
-//     renewal extends that time. Event.Replayed is true for every claimed event, whether it was parked, replayed or refilled.
+//     renewal extends that time.
 //   - A stop is a shutdown or a rebalance. It ends a delivery's waits with errStopping, and lets a running handler finish.
 //   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts after a cut, because
 //     the handler may have hidden the error of a cancelled call (internal/transport/cut.go).
 //   - A message steps aside when it only waits for its inbox row. It stays unanswered, but the next message of its key may run.
-//   - A returned record is a dead-letter record that someone has put back on its event's topic.
+//   - A returned record is a dead-letter record that someone has put back on its event's topic. A death is one time that an event has
+//     become a dead letter.
 //   - Foreign middleware is any middleware that is not Millrace's. A stock part is Watermill's own, unchanged.
+//
+// Three fields of a Delivery's inbox.Event appear everywhere:
+//
+//   - Replayed means that the event comes from the inbox under a claim, whether it was parked, replayed or refilled. Delivery.row then
+//     describes its inbox row.
+//   - Delivery is the broker's record: topic, key, partition and offset. HasDelivery means that the last two are known.
+//   - Returned is set for a returned record. Returned.Own means that this consumer has written that record.
+//
+// Most statements run under postgres.Settling. That context lasts up to 10 s, and outlasts a stop by 2 s, so that finished work is
+// still recorded.
 //
 // # Ids
 //
@@ -51,7 +62,7 @@
 //
 //	the record                                  its row id
 //	has the event_id "42"                       "42"
-//	has no event_id, but a UUID                 the UUID on a user's router; with NoTransaction, a derived id (other_stage.go)
+//	has no event_id, but a UUID                 the UUID on a user's router with a transaction, and otherwise a derived id
 //	has neither                                 a derived id: "derived:" and a hash of topic, partition, offset, time and payload
 //	has "42" again, but with another payload    "mismatch:" and a hash, as a dead letter
 //	the same, with NoTransaction                a spare id: "derived:" and a hash of "42", topic and payload; the handler runs
