@@ -16,7 +16,7 @@
 //  1. consumer.go, delivery.go and result.go connect the steps.
 //  2. identify.go and admit.go are the first two steps.
 //  3. retry.go, attempt.go, effect.go, effect_run.go and routes.go make the attempts.
-//  4. settler.go and settle.go end the delivery, with park.go and dead_letter.go.
+//  4. settler.go and settle.go end the delivery, with park.go, dead_letter.go and redeliver.go.
 //  5. subscription.go, message_state.go and middleware.go connect all that to a user's router.
 //
 // Each other group adds one feature. Read it when you need it, and begin with the file that is named here:
