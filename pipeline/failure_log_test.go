@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -121,20 +122,35 @@ func TestADeliveryWithPanicsLogsOneStackAlthoughItsRetrySucceeds(t *testing.T) {
 	}
 }
 
-func TestEventsThatAlwaysPanicLogOneStackEachUntilTheyAreAFlood(t *testing.T) {
+func TestEachEventThatIsParkedAfterAPanicLogsOneStack(t *testing.T) {
 	t.Parallel()
-	for events, stacks := range map[int]int{2: 2, 3 * floodLimit: floodLimit} {
-		s := newWatchedService(t, pipeline.Config{Park: forADay})
-		require.NoError(t, s.Consume("books", handlers.ConsumerConfig{}, numbers.On(func(context.Context, *sql.Tx, int) error {
+	const events = 3 * floodLimit
+	s := newWatchedService(t, pipeline.Config{Park: forADay})
+	require.NoError(t, s.Consume("books", handlers.ConsumerConfig{}, numbers.On(func(context.Context, *sql.Tx, int) error {
+		panicInTeamsCode()
+		return nil
+	})))
+	testkit.Run(t, s)
+	s.publish(events)
+	s.awaitRows("parked", events)
+	require.Equal(t, events, s.stacks())
+}
+
+func TestAFloodOfPanicsWhoseRetriesSucceedIsLimited(t *testing.T) {
+	t.Parallel()
+	const events = 3 * floodLimit
+	s := newWatchedService(t, pipeline.Config{})
+	var tried sync.Map
+	require.NoError(t, s.Consume("books", handlers.ConsumerConfig{}, numbers.On(func(_ context.Context, _ *sql.Tx, n int) error {
+		if _, again := tried.LoadOrStore(n, true); !again {
 			panicInTeamsCode()
-			return nil
-		})))
-		testkit.Run(t, s)
-		s.publish(events)
-		s.awaitRows("parked", events)
-		require.Equal(t, stacks, s.stacks())
-		require.Len(t, s.log.Errors("its event is parked"), events)
-	}
+		}
+		return nil
+	})))
+	testkit.Run(t, s)
+	s.publish(events)
+	s.awaitRows("done", events)
+	require.Equal(t, floodLimit, s.stacks())
 }
 
 func TestAPanicThatOnlyASliceCausesLogsItsStack(t *testing.T) {
