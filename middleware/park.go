@@ -26,6 +26,9 @@ type Park struct {
 	// For is how long a failing event is retried. The time begins when the event fails again after it was parked. The first round
 	// that fails after that time makes a dead letter. The consumer's role needs its rights on the table inbox_call, which has the time.
 	//
+	// The waits that a refused call asks for extend the time, to at most 7 days. An event that keeps causing an infrastructure error
+	// stays parked without a limit, as [DeadLetter] describes.
+	//
 	// The longest value is 7 days, half of the 14 days after which retention deletes an event by default. Retention cannot delete a
 	// parked event, or the later events of its key. Set For or MaxRounds, not both.
 	For time.Duration

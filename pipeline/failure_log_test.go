@@ -219,14 +219,31 @@ func TestWithoutATransactionAnAckAfterHandlerTimeoutCountsAndIsLogged(t *testing
 
 func TestAChainOfYourOwnNeverIgnoresFor(t *testing.T) {
 	t.Parallel()
+	for name, link := range map[string]func(*sql.DB) message.HandlerMiddleware{
+		"DeadLetter": func(db *sql.DB) message.HandlerMiddleware { return middleware.DeadLetter{DB: db}.Middleware },
+		"Dedup":      func(db *sql.DB) message.HandlerMiddleware { return middleware.Dedup{DB: db}.Middleware },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newWatchedService(t, pipeline.Config{Park: forADay})
+			var calls atomic.Int32
+			s.onOwnRouter(handlers.ConsumerConfig{}, func(*message.Message) error {
+				calls.Add(1)
+				return errors.New("HTTP 503")
+			}, link(s.db))
+			s.publish(1)
+			s.awaitLine("Park.For .* does not reach a chain of your own")
+			require.Zero(t, calls.Load())
+		})
+	}
+}
+
+func TestAnEmptyParkFreesAChainOfYourOwnFromFor(t *testing.T) {
+	t.Parallel()
 	s := newWatchedService(t, pipeline.Config{Park: forADay})
-	var calls atomic.Int32
-	s.onOwnRouter(handlers.ConsumerConfig{}, func(*message.Message) error {
-		calls.Add(1)
-		return errors.New("HTTP 503")
-	}, middleware.DeadLetter{DB: s.db}.Middleware, middleware.Dedup{DB: s.db}.Middleware)
+	s.onOwnRouter(handlers.ConsumerConfig{Park: &middleware.Park{}}, func(*message.Message) error { return errors.New("HTTP 503") },
+		middleware.DeadLetter{DB: s.db}.Middleware, middleware.Dedup{DB: s.db}.Middleware)
 	s.publish(1)
-	s.awaitLine("Park.For .* does not reach a chain of your own")
-	require.Zero(t, calls.Load())
-	s.awaitRows("dead", 0)
+	s.awaitRows("dead", 1)
+	require.Empty(t, s.log.Errors("A setting is ignored"))
 }
