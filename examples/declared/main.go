@@ -1,5 +1,5 @@
 // Command declared is a new service, which declares its event and needs no router. It writes one event and handles it, and runs
-// until you press Ctrl-C.
+// until you press Ctrl-C. Run it under "millrace dev", or run "millrace migrate up" first.
 package main
 
 import (
