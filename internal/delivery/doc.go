@@ -29,6 +29,8 @@
 //	crash_guard.go     events that crash the process
 //	own_chain.go       a user's own chain; paused_chain.go has its wait during a pause
 //
+// The remaining files are helpers that need no order, such as outage.go, error_text.go and trace.go.
+//
 // # Terms
 //
 // DESIGN.md has the glossary of the whole project. These terms are used only in the code:
@@ -41,6 +43,9 @@
 //   - A stop is a shutdown or a rebalance. It ends a delivery's waits with errStopping, and lets a running handler finish.
 //   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts after a cut, because
 //     the handler may have hidden the error of a cancelled call (internal/transport/cut.go).
+//   - An infrastructure error, such as an outage of the database, is not the event's fault and uses up no attempt. It is doubtful if the
+//     event may cause it all the same, such as a deadlock. A failure is lasting after 30 s of doubtful errors, or at once if
+//     failure.Lasting has marked it. The event is then usually parked, so that its partition continues.
 //   - A message steps aside when it only waits for its inbox row. It stays unanswered, but the next message of its key may run.
 //   - A returned record is a dead-letter record that someone has put back on its event's topic. A death is one time that an event has
 //     become a dead letter.
@@ -53,8 +58,8 @@
 //   - Delivery is the broker's record: topic, key, partition and offset. HasDelivery means that the last two are known.
 //   - Returned is set for a returned record. Returned.Own means that this consumer has written that record.
 //
-// Most statements run under postgres.Settling. That context lasts up to 10 s, and outlasts a stop by 2 s, so that finished work is
-// still recorded.
+// Most statements run under postgres.Settling. That context lasts up to 10 s, and ends only 2 s after the delivery's context, so that
+// finished work is still recorded.
 //
 // # Ids
 //
@@ -67,7 +72,9 @@
 //	has "42" again, but with another payload    "mismatch:" and a hash, as a dead letter
 //	the same, with NoTransaction                a spare id: "derived:" and a hash of "42", topic and payload; the handler runs
 //
-// # Error texts
+// # Texts and names that must stay
 //
 // Do not change the texts of errors, or their prefixes such as "middleware:". Stored dead letters are grouped by those texts.
+//
+// Package order looks for [Retry.Run], [Effect.Apply] and [Settler.Deliver] in the call stack. If you rename one, change order/kind.go too.
 package delivery
