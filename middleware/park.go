@@ -19,12 +19,13 @@ import (
 // as [DeadLetter] describes. A pipeline's Middleware and handlers.Call retry for a day by default.
 //
 // If a time limits the retries and both delays have their defaults, rounds can come early. One event for each error keeps short delays,
-// and each success ends the delay of up to two events with the same error. With MaxRounds or with other delays, no round is early.
+// and a success after two failed rounds ends the delay of up to two events with the same error. With MaxRounds or with other delays,
+// no round is early.
 //
 // A permanent error makes a dead letter at once. A replayed dead letter gets the whole time again, or with MaxRounds only one round.
 type Park struct {
 	// For is how long a failing event is retried. The time begins when the event fails again after it was parked. The first round
-	// that fails after that time makes a dead letter. The consumer's role needs its rights on the table inbox_call, which has the time.
+	// that fails after that time makes a dead letter. The consumer's role needs rights on the table inbox_call, which stores the start.
 	//
 	// The waits that a refused call asks for extend the time, to at most 7 days. An event that keeps causing an infrastructure error
 	// stays parked without a limit, as [DeadLetter] describes.

@@ -264,7 +264,7 @@ func TestParkNamesEveryBadField(t *testing.T) {
 	require.NoError(t, middleware.Park{}.Validate())
 }
 
-func TestForIsRefusedWithItsReason(t *testing.T) {
+func TestAnInvalidParkForIsRefusedWithItsReason(t *testing.T) {
 	t.Parallel()
 	const week = 7 * 24 * time.Hour
 	require.NoError(t, middleware.Park{For: week}.Validate())

@@ -31,6 +31,9 @@ const (
 	otherSlowEvent = 30 // for a second partition
 )
 
+// longPatience is the wait for a step that can follow a takeover or a rebalance.
+const longPatience = 4 * patience
+
 // cutAfter is a careless service's CloseTimeout and HandOverTimeout.
 const cutAfter = 500 * time.Millisecond
 
@@ -164,7 +167,8 @@ func (s *carelessService) add(p *pipeline.Pipeline, router *message.Router, c *c
 		require.NoError(s.t, p.Consume(c.name, config, on))
 		return
 	case "batch":
-		require.NoError(s.t, p.Consume(c.name, handlers.ConsumerConfig{Batch: 4}, on))
+		const batchSize = 4
+		require.NoError(s.t, p.Consume(c.name, handlers.ConsumerConfig{Batch: batchSize}, on))
 		return
 	case "slice":
 		require.NoError(s.t, p.Consume(c.name, config, s.placed.OnSlice(func(ctx context.Context, _ *sql.Tx, items []handlers.Item[int]) (err error) {
@@ -204,7 +208,7 @@ func (s *carelessService) publish(first, last int) {
 func (s *carelessService) awaitEffects(n int) {
 	s.t.Helper()
 	for _, c := range s.consumers {
-		require.Eventually(s.t, func() bool { return c.hasEffect(n) }, 4*patience, 10*time.Millisecond, "event %d has no effect: %s", n, c)
+		require.Eventually(s.t, func() bool { return c.hasEffect(n) }, longPatience, 10*time.Millisecond, "event %d has no effect: %s", n, c)
 	}
 }
 
@@ -227,7 +231,7 @@ func (s *carelessService) awaitSlowCalls() {
 func (s *carelessService) awaitInterruptions() {
 	s.t.Helper()
 	for _, c := range s.consumers {
-		testkit.Await(s.t, c.interrupted, 4*patience, "the slow call is not interrupted: "+c.String())
+		testkit.Await(s.t, c.interrupted, longPatience, "the slow call is not interrupted: "+c.String())
 	}
 }
 

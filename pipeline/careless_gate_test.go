@@ -38,7 +38,8 @@ func TestALostCursorLosesNoEventOfACarelessHandler(t *testing.T) {
 func TestARebalanceLosesNoEventOfACarelessHandler(t *testing.T) {
 	t.Parallel()
 	s := newCarelessService(t, "", bothStages()...)
-	s.placed.Topic = testkit.Topic(t, 2)
+	const partitions = 2
+	s.placed.Topic = testkit.Topic(t, partitions)
 	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	produce := func(partition int32, n int) {
 		record := &kgo.Record{Topic: s.placed.Topic, Partition: partition, Key: fmt.Append(nil, partition), Value: fmt.Append(nil, n)}

@@ -21,7 +21,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// floodLimit is the number of like lines that a consumer logs in a minute.
+// floodLimit is the number of similar lines that a consumer logs in a minute.
 const floodLimit = 10
 
 var (
@@ -47,7 +47,7 @@ func newWatchedService(t *testing.T, config pipeline.Config) *watchedService {
 	return s
 }
 
-// onOwnRouter runs the pipeline, and a handler on a team's router.
+// onOwnRouter runs the pipeline, and a handler on the user's own router.
 func (s *watchedService) onOwnRouter(config handlers.ConsumerConfig, handler message.NoPublishHandlerFunc, chain ...message.HandlerMiddleware) {
 	subscriber, err := s.SubscriberWith("books", config)
 	require.NoError(s.t, err)
@@ -164,8 +164,9 @@ func TestAPanicThatOnlyASliceCausesLogsItsStack(t *testing.T) {
 		return nil
 	})))
 	testkit.Run(t, s)
+	const roundLimit = 10
 	for round := 1; len(s.log.Errors("a slice has panicked")) == 0; round++ {
-		require.Less(t, round, 10, "no line names the panic")
+		require.Less(t, round, roundLimit, "no line names the panic")
 		s.publish(events)
 		s.awaitRows("done", round*events)
 	}
@@ -217,7 +218,7 @@ func TestWithoutATransactionAnAckAfterHandlerTimeoutCountsAndIsLogged(t *testing
 	require.Len(t, s.log.Errors("success after its time limit"), 1)
 }
 
-func TestAChainOfYourOwnNeverIgnoresFor(t *testing.T) {
+func TestAChainOfYourOwnNeverIgnoresParkFor(t *testing.T) {
 	t.Parallel()
 	for name, link := range map[string]func(*sql.DB) message.HandlerMiddleware{
 		"DeadLetter": func(db *sql.DB) message.HandlerMiddleware { return middleware.DeadLetter{DB: db}.Middleware },
@@ -238,7 +239,7 @@ func TestAChainOfYourOwnNeverIgnoresFor(t *testing.T) {
 	}
 }
 
-func TestAnEmptyParkFreesAChainOfYourOwnFromFor(t *testing.T) {
+func TestAnEmptyParkTurnsParkForOffForAChainOfYourOwn(t *testing.T) {
 	t.Parallel()
 	s := newWatchedService(t, pipeline.Config{Park: forADay})
 	s.onOwnRouter(handlers.ConsumerConfig{Park: &middleware.Park{}}, func(*message.Message) error { return errors.New("HTTP 503") },

@@ -112,7 +112,7 @@ func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 	}
 }
 
-func TestForNeedsTheRightToCountItsTime(t *testing.T) {
+func TestParkForNeedsRightsOnTheRetryClock(t *testing.T) {
 	t.Parallel()
 	owner, dsn := testkit.MigratedDatabase(t)
 	db := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))

@@ -48,7 +48,7 @@ var waysToConsume = map[string]func(*fault, *middleware.Park){
 	},
 }
 
-func TestForMeansTheSameInEachWayToConsume(t *testing.T) {
+func TestParkForMeansTheSameInEachWayToConsume(t *testing.T) {
 	t.Parallel()
 	for name, start := range waysToConsume {
 		t.Run(name+"/ConsumerConfig", func(t *testing.T) {

@@ -20,7 +20,8 @@ func TestAProxyWithoutItsServerIsUnreachable(t *testing.T) {
 		"it closes at once": func(client net.Conn, _ string) { client.Close() },
 		"it closes after the first request": func(client net.Conn, _ string) {
 			defer client.Close()
-			if _, err := client.Read(make([]byte, 4096)); err != nil {
+			const bufferBytes = 4096
+			if _, err := client.Read(make([]byte, bufferBytes)); err != nil {
 				t.Log(err)
 			}
 		},

@@ -84,8 +84,8 @@ func (e Event) allHandledAfter(c Copy) bool {
 
 func (r Result) refilledAfter(c Copy) bool { return r.handledBefore != nil && r.written.After(c.at) }
 
-// repairsBy returns the times of the consumer's named refills that have each answered one failure. A refill without a failure since
-// the one before had another purpose.
+// repairsBy returns the times of the consumer's named refills that have each answered one failure. A refill had another purpose if
+// no failure lies between it and the previous refill.
 func (e Event) repairsBy(r Result) (times []time.Time) {
 	if !r.done || r.handledBefore == nil {
 		return nil

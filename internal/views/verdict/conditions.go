@@ -92,7 +92,7 @@ func (s *Source) readUnconsumed(ctx context.Context, f *Facts) error {
 	return err
 }
 
-// Unconsumed returns the topics of the condition of that name.
+// Unconsumed returns the topics that have events and no consumer.
 func (f Flow) Unconsumed() []poison.Topic { return f.facts.unconsumed }
 
 func (f *Facts) judgeUnconsumed() Result {
