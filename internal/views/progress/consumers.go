@@ -153,6 +153,9 @@ func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members
 	return Members{described}, nil
 }
 
+// Read reports whether a member of the group reads the topic.
+func (m Members) Read(group, topic string) bool { return members(m.groups[group], topic) > 0 }
+
 // Ignore reports whether a group has members, and none of them reads the topic.
 func (m Members) Ignore(group, topic string) bool {
 	return len(m.groups[group].Members) > 0 && members(m.groups[group], topic) == 0

@@ -3,6 +3,7 @@
 package cli_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -46,14 +47,14 @@ func TestLagShowsTheDatabasesConsumersBeforeOtherGroups(t *testing.T) {
 func TestADroppedTopicIsNamedAndForgottenAlone(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	live, dropped, name := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t)
+	live, stuck, dropped, name := testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Topic(t, 1), testkit.Group(t)
 	const unread = 3
 	minutesAgo(t, dropped, unread)
-	for _, topic := range []string{live, dropped} {
+	for _, topic := range []string{live, stuck, dropped} {
 		commitOffset(t, name, topic, 0, 0)
 		testkit.Exec(t, db, "insert into millrace.retention_consumer (consumer, topic) values ($1, $2)", name, topic)
 	}
-	testkit.Client(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(live), kgo.DisableAutoCommit())
+	testkit.Client(t, kgo.ConsumerGroup(name), kgo.ConsumeTopics(live, stuck), kgo.DisableAutoCommit())
 	environment := append(kafkaEnvironment(t), "MILLRACE_DATABASE_URL="+dsn)
 	forget := "retention forget " + name + " --topic " + dropped + " --reason R"
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -70,7 +71,11 @@ func TestADroppedTopicIsNamedAndForgottenAlone(t *testing.T) {
 	require.NotContains(t, first, dropped+" ")
 	require.Contains(t, last, dropped+" ")
 	require.NotContains(t, last, live+" ")
-	require.Regexp(t, `"lag": ?0\b`, says(t, environment, 0, "top --json --interval 100ms"))
+	require.Regexp(t, fmt.Sprintf(`"lag": ?%d\b`, unread), says(t, environment, 0, "top --json --interval 100ms"))
+
+	says(t, environment, 0, "retention forget "+name+" --topic "+stuck+" --reason R")
+	first, _, _ = strings.Cut(lag(), "other group")
+	require.Contains(t, first, stuck+" ", "the consumer still reads this topic")
 
 	var document lagDocument
 	run(t, command(t, millrace, environment, "lag", "--json", "--group", name)).document(t, &document)

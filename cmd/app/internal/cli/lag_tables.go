@@ -8,25 +8,38 @@ import (
 	"strconv"
 
 	"github.com/jedib0t/go-pretty/v6/table"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/views/progress"
 )
 
 // markForeign marks the groups that are no consumers of the database, because a cluster also has the groups of other services. It also
 // marks the topics that a consumer no longer reads.
-func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string) error {
+func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []progress.Group) error {
 	consumers, err := progress.ConsumerNames(ctx, db, schema)
-	if err != nil {
-		return err
-	}
-	forgotten, err := progress.ReadForgotten(ctx, db, schema)
 	if err != nil {
 		return err
 	}
 	for n, g := range r.Groups {
 		r.Groups[n].foreign = !slices.Contains(consumers, g.Group)
+	}
+	return r.markDropped(ctx, db, schema, client, groups)
+}
+
+// markDropped marks the topics for which an operator has forgotten a consumer. A consumer that still reads such a topic may be stuck on
+// it, so its lag stays in the first table.
+func (r *lagReport) markDropped(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []progress.Group) error {
+	forgotten, err := progress.ReadForgotten(ctx, db, schema)
+	if err != nil || len(forgotten) == 0 {
+		return err
+	}
+	members, err := progress.MembersOf(ctx, client, groups)
+	if err != nil {
+		return err
+	}
+	for _, g := range r.Groups {
 		for i, p := range g.Partitions {
-			g.Partitions[i].forgotten = forgotten.Has(g.Group, p.Topic)
+			g.Partitions[i].forgotten = forgotten.Has(g.Group, p.Topic) && !members.Read(g.Group, p.Topic)
 		}
 	}
 	return nil

@@ -24,7 +24,6 @@ type groups struct {
 	connection kafka.Connection
 	client     *kgo.Client
 	known      map[string]*group
-	forgotten  progress.Forgotten
 }
 
 type group struct {
@@ -39,7 +38,7 @@ func newGroups(c config.Kafka) (*groups, error) {
 		return nil, err
 	}
 	client, err := broker.NewClient(connection)
-	return &groups{connection: connection, client: client, known: map[string]*group{}}, err
+	return &groups{connection, client, map[string]*group{}}, err
 }
 
 // read fills in the consumers' rates, lags and ages. It skips the groups of other applications.
@@ -71,7 +70,6 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 		if len(group.Partitions) == 0 { // nothing is committed, so Kafka does not say what the group reads
 			continue
 		}
-		group.Partitions = g.withoutDropped(group)
 		c, known := byName[group.Group], g.known[group.Group]
 		var committed, lag int64
 		for _, p := range group.Partitions {
@@ -90,15 +88,6 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 		c.Stopped = group.State == "Empty"
 	}
 	return nil
-}
-
-// withoutDropped leaves out the forgotten topics of a consumer that has others.
-func (g *groups) withoutDropped(group progress.Group) []progress.Partition {
-	kept := slices.DeleteFunc(slices.Clone(group.Partitions), func(p progress.Partition) bool { return g.forgotten.Has(group.Group, p.Topic) })
-	if len(kept) == 0 {
-		return group.Partitions
-	}
-	return kept
 }
 
 // oldest returns the age of the group's oldest uncommitted record, or nil if no record could be read in time.
