@@ -15,6 +15,9 @@ import (
 // State is the word for an event with an open poison message.
 const State = "poisoned"
 
+// pipelineSubscriber is Watermill's name for the subscribers of a pipeline. A handler on any other subscriber may have no inbox row.
+const pipelineSubscriber = "router.subscriber"
+
 // RefillCommand returns the command that handles a poisoned event again.
 func RefillCommand(eventID string) string {
 	return "millrace reconcile refill --handled --event " + usertext.ShellWord(eventID) + " --reason R --yes"
@@ -33,6 +36,8 @@ type Copy struct {
 
 	at              time.Time
 	topic, failedOn string
+	subscriber      string // the Go type of the failed handler's subscriber
+	consumed        bool   // a consumer of the copy's topic has got the copy, and may have done the event's work
 	isPoison        bool
 	derived         bool // its id is derived from the event, so a second failure writes no second message
 }
@@ -49,6 +54,14 @@ type Result struct {
 
 // Poisoned reports whether the event has an open poison message.
 func (e Event) Poisoned() bool { return len(e.Open()) > 0 }
+
+// ConsumerInDoubt reports whether an operator must say which consumer has failed. That is so if several consumers have the event. It is
+// also so if the failed handler has another subscriber, as in a service that is half moved: the only inbox row may then be a healthy one.
+func (e Event) ConsumerInDoubt() bool {
+	return len(e.Results) > 1 || slices.ContainsFunc(e.copies, Copy.mayLackRow)
+}
+
+func (c Copy) mayLackRow() bool { return c.isPoison && c.subscriber != pipelineSubscriber }
 
 // Open returns the open poison messages, the oldest first.
 func (e Event) Open() (open []Copy) {
@@ -76,7 +89,7 @@ func (e Event) Open() (open []Copy) {
 
 // allHandledAfter reports whether each consumer that may have written the message has handled the event again since.
 func (e Event) allHandledAfter(c Copy) bool {
-	if c.derived || len(e.Results) == 0 {
+	if c.derived || c.mayLackRow() || len(e.Results) == 0 {
 		return false
 	}
 	return !slices.ContainsFunc(e.Results, func(r Result) bool { return !r.done || !r.refilledAfter(c) })
@@ -102,14 +115,21 @@ func (e Event) repairsBy(r Result) (times []time.Time) {
 }
 
 // RefillUntil returns the end of the period for a refill that repairs the event at one consumer. If a refill has followed the last
-// failure, the period is that refill's, so a second run repeats nothing. ok is false if there is neither a failure nor such a refill.
-func (e Event) RefillUntil(r Result) (until time.Time, ok bool) {
-	unanswered := func(c Copy) bool { return !r.refilledAfter(c) }
+// failure, the period is that refill's, so a second run repeats nothing. If such a refill could repeat an effect, the operator must
+// choose the period, and obstacle says why.
+func (e Event) RefillUntil(r Result) (until time.Time, obstacle string) {
+	unanswered := slices.DeleteFunc(e.Open(), r.refilledAfter)
+	wasRefilled := r.handledBefore != nil
+	needsRepair := r.done && len(unanswered) > 0
 	switch {
-	case r.done && slices.ContainsFunc(e.Open(), unanswered):
-		return r.changed.Add(time.Microsecond), true // a period excludes its end
-	case r.handledBefore != nil:
-		return r.handledBefore.Add(time.Microsecond), true
+	case !needsRepair && wasRefilled:
+		return r.handledBefore.Add(time.Microsecond), "" // a period excludes its end
+	case !needsRepair:
+		return time.Time{}, "it was requeued or repaired, or consumer " + r.Consumer + " has not finished it"
+	case slices.ContainsFunc(unanswered, func(c Copy) bool { return c.consumed }):
+		return time.Time{}, "a consumer of the poison topic has got its message, and may have done the work"
+	case wasRefilled && e.ConsumerInDoubt():
+		return time.Time{}, "consumer " + r.Consumer + " has handled it again already, and the later failure may be another consumer's"
 	}
-	return time.Time{}, false
+	return r.changed.Add(time.Microsecond), ""
 }

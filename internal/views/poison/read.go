@@ -75,6 +75,9 @@ func (r *reader) read(ctx context.Context, ids []string) error {
 	if err := r.readResults(ctx, found); err != nil {
 		return err
 	}
+	if err := r.markConsumed(ctx); err != nil {
+		return err
+	}
 	return r.readNamedRefills(ctx, found)
 }
 
@@ -88,7 +91,7 @@ func (r *reader) readCopies(ctx context.Context, ids pq.StringArray) error {
 		original string
 	}
 	rows, err := collect(ctx, r, func(c *row) []any {
-		return []any{&c.original, &c.ID, &c.at, &c.topic, &c.failedOn, &c.Handler, &c.isPoison}
+		return []any{&c.original, &c.ID, &c.at, &c.topic, &c.failedOn, &c.Handler, &c.isPoison, &c.subscriber}
 	}, copiesSQL, originals, prefixes)
 	for _, c := range rows {
 		c.derived = header.IDPrefix(c.ID) != header.CopyPrefix(c.original)
@@ -117,14 +120,20 @@ func (r *reader) prefixes(ctx context.Context, ids pq.StringArray) (originals, p
 	return originals, prefixes, err
 }
 
-func (r *reader) readResults(ctx context.Context, ids pq.StringArray) error {
-	type row struct {
-		Result
-		id string
-	}
-	rows, err := collect(ctx, r, func(i *row) []any {
+// inboxRow is a Result with its event_id.
+type inboxRow struct {
+	Result
+	id string
+}
+
+func (r *reader) inboxRows(ctx context.Context, ids pq.StringArray) ([]inboxRow, error) {
+	return collect(ctx, r, func(i *inboxRow) []any {
 		return []any{&i.id, &i.Consumer, &i.Topic, &i.done, &i.written, &i.changed, &i.handledBefore}
 	}, resultsSQL, ids)
+}
+
+func (r *reader) readResults(ctx context.Context, ids pq.StringArray) error {
+	rows, err := r.inboxRows(ctx, ids)
 	for _, i := range rows {
 		e := r.events[i.id]
 		e.Results = append(e.Results, i.Result)
@@ -133,13 +142,28 @@ func (r *reader) readResults(ctx context.Context, ids pq.StringArray) error {
 	return err
 }
 
-// readNamedRefills is needed only for events that several consumers have.
+// markConsumed notes which copies have reached a consumer of their own topic.
+func (r *reader) markConsumed(ctx context.Context) error {
+	copies := map[string]*Copy{} // by id
+	for _, e := range r.events {
+		for n := range e.copies {
+			copies[e.copies[n].ID] = &e.copies[n]
+		}
+	}
+	rows, err := r.inboxRows(ctx, slices.Collect(maps.Keys(copies)))
+	for _, i := range rows {
+		copies[i.id].consumed = true
+	}
+	return err
+}
+
+// readNamedRefills is needed only for events whose failed consumer is in doubt.
 func (r *reader) readNamedRefills(ctx context.Context, ids pq.StringArray) error {
 	var subjects pq.StringArray
 	for _, e := range r.events {
 		for _, result := range e.Results {
 			subject := result.Consumer + "/" + result.Topic
-			if len(e.Results) > 1 && result.handledBefore != nil && !slices.Contains(subjects, subject) {
+			if e.ConsumerInDoubt() && result.handledBefore != nil && !slices.Contains(subjects, subject) {
 				subjects = append(subjects, subject)
 			}
 		}

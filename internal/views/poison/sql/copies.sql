@@ -1,8 +1,9 @@
 -- Lists the poison copies of some events, also those that were published again.
 -- $1 event_ids, $2 for each a prefix of its copies' ids. Rows: the original's event_id, the copy's, time, topic, the topic of the
--- failure, handler, whether it is a poison message; the oldest first. Index: outbox_pkey.
+-- failure, handler, whether it is a poison message, the type of the failed handler's subscriber; the oldest first. Index: outbox_pkey.
 select wanted.original, o.event_id, o.created_at, o.topic,
-       coalesce(o.metadata ->> 'topic_poisoned', ''), coalesce(o.metadata ->> 'handler_poisoned', ''), {{poison}}
+       coalesce(o.metadata ->> 'topic_poisoned', ''), coalesce(o.metadata ->> 'handler_poisoned', ''), {{poison}},
+       coalesce(o.metadata ->> 'subscriber_poisoned', '')
   from unnest($1::text[], $2::text[]) wanted (original, prefix)
  cross join lateral (
        select event_id, created_at, topic, metadata from {{schema}}.outbox
