@@ -67,7 +67,8 @@ func stockKafkaDelivery(ctx context.Context) (event.Delivery, bool) {
 	}, true
 }
 
-// reportStockKafka is the self-test of this file. It needs a message, because only the subscriber can make its keys.
+// reportStockKafka logs an error if a message of Watermill's Kafka subscriber has no record that can be read, so the reflection has
+// failed. It needs a message, because only the subscriber can make its keys.
 func reportStockKafka(ctx context.Context, logger watermill.LoggerAdapter) {
 	if _, found := Locate(ctx); !found && message.SubscriberNameFromCtx(ctx) == "kafka.Subscriber" {
 		logger.Error(guard.Broken, errors.New("the key, partition and offset of watermill-kafka's records are unknown"), nil)
@@ -75,7 +76,8 @@ func reportStockKafka(ctx context.Context, logger watermill.LoggerAdapter) {
 }
 
 var (
-	contextType      = reflect.TypeFor[context.Context]()
+	contextType = reflect.TypeFor[context.Context]()
+	// valueContextType is the unexported struct behind context.WithValue. The key that is used to get it does not matter.
 	valueContextType = reflect.TypeOf(context.WithValue(context.Background(), keySearch{}, nil)).Elem()
 )
 
