@@ -14,7 +14,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// apply runs the effects. An error means that the transaction is over; members that have not begun by then were not handled.
+// apply runs the effects of the members that have got an inbox row. It skips a member by giving it an error for its caller, or a
+// reason to fall back to Store.Once. If apply returns an error, the transaction cannot commit, and no further effect has run.
 func (t *sharedTx) apply(taken []*member) error {
 	if len(taken) == 0 {
 		return nil
@@ -35,46 +36,58 @@ func (t *sharedTx) apply(taken []*member) error {
 			m.err = infrastructure("batch", context.Cause(m.ctx))
 			continue
 		case time.Since(start) > t.startLimit:
-			m.reason = errNoTime
+			m.fallbackReason = errNoTime
 			continue
 		case t.lostRace: // an effect has lost a conflict over a lock; finish soon, because the other transaction waits for our locks
-			m.reason = errGaveWay
+			m.fallbackReason = errGaveWay
 			continue
 		}
 		if err := t.runEffect(m); err != nil {
 			return err
 		}
 	}
-	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect // see Batch.notePace
+	// After quick effects, the Batch waits a little longer for full batches.
+	t.effectsWereQuick = time.Since(start) < time.Duration(len(taken))*quickEffect
 	return nil
 }
 
-// runEffect runs the effect of one member. An error means that the transaction is over.
+// runEffect runs the effect of one member. An error means that the transaction cannot commit.
 func (t *sharedTx) runEffect(m *member) error {
 	run := t.newRun(m.ctx, &m.event, m.budget)
 	defer func() { run.done() }() // insertRowsOf replaces run.done
-	m.begun = true
+	m.keepsErr = true             // from here on, an error of the member is its own, and survives a failure of the transaction
 	result := m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx})
 	queued, err := t.afterEffect(run, result)
-	// If the transaction is over now, this effect is suspected of having committed or rolled back. pgx reports that in t.idle. With
-	// another driver, or if the transaction was cancelled, postgres.Done must ask the sql.Tx.
-	idleIsUnreliable := t.pgxConn == nil || t.ctx.Err() != nil
-	if t.idle || idleIsUnreliable && postgres.Done(t.tx) {
-		t.culprit = m
+	if t.isOverAfterEffect() {
+		t.culprit = m // its effect is suspected of having committed or rolled back
 	}
-	if t.savepoints && !run.deserted {
+	// A savepoint cannot undo an effect that has left a goroutine behind, because that goroutine continues to write.
+	if t.savepoints && !run.leftWriter {
 		return t.endWithSavepoint(m, run, queued, err)
 	}
-	// Nothing can undo this effect alone, so its failure spoils the transaction. Its queued rows wait for the commit.
+	return t.endWithoutSavepoint(m, run, err)
+}
+
+// isOverAfterEffect reports whether the transaction has ended while the latest effect ran. With pgx, afterEffect has noted the answer.
+// With another driver, or if the transaction was cancelled, only the sql.Tx knows.
+func (t *sharedTx) isOverAfterEffect() bool {
+	pgxCannotTell := t.pgxConn == nil || t.ctx.Err() != nil
+	return t.pgxSawNoTx || pgxCannotTell && postgres.Done(t.tx)
+}
+
+// endWithoutSavepoint finishes an effect that cannot be undone alone. So err, the effect's error, spoils the whole transaction. The
+// effect's queued rows wait for the commit.
+func (t *sharedTx) endWithoutSavepoint(m *member, run *effectRun, err error) error {
 	t.queues = append(t.queues, &run.queuedRows)
 	m.queuedRows = &run.queuedRows
 	if err == nil {
 		m.outcome = Applied
 	} else {
+		// Unprotected says that an earlier effect may be the cause. Usable is only assumed, because the rollback is still to come.
 		t.judge(m, run, err, failure.Unprotected, failure.Usable)
 	}
 	switch {
-	case t.culprit != nil:
+	case t.culprit != nil: // this effect has ended the transaction
 		return infrastructure("batch", errEnded)
 	case err != nil:
 		return errSpoilt
@@ -99,26 +112,26 @@ func (t *sharedTx) endWithSavepoint(m *member, run *effectRun, queued bool, err 
 	// An effect that has ended the transaction still counts as successful. abandon finds out whether it has committed.
 	endedByEffect := t.culprit != nil || postgres.State(err) == postgres.NoActiveTransaction
 	if err == nil || endedByEffect {
-		m.outcome, t.applied = Applied, true
+		m.outcome, t.anySucceeded = Applied, true
 	}
 	return t.savepointError(m, "release savepoint", err)
 }
 
 // undoEffect rolls back to the savepoint of an effect that has failed with err, and decides what becomes of its member.
 func (t *sharedTx) undoEffect(m *member, run *effectRun, err error) error {
-	company := failure.First
-	if t.applied { // the settings or locks of an earlier effect may have caused the failure
+	company := failure.First // no earlier effect has left anything in the transaction
+	if t.anySucceeded {      // the settings or locks of an earlier effect may have caused the failure
 		company = failure.Behind
 	}
 	state := failure.Usable
 	_, rollbackErr := t.tx.ExecContext(t.ctx, rollbackToSQL)
 	switch {
 	case rollbackErr == nil:
-		m.wrote = false
+		m.mayHaveWritten = false // its writes are undone, so a forbidden COMMIT of a later effect cannot include them
 	case errors.Is(rollbackErr, sql.ErrTxDone):
 		state = failure.Ended
 	default:
-		state = failure.Lost
+		state = failure.Lost // any other error counts as a lost connection
 	}
 	t.judge(m, run, err, company, state)
 	return t.savepointError(m, "roll back to savepoint", rollbackErr)
@@ -133,26 +146,30 @@ func (t *sharedTx) savepointError(m *member, doing string, err error) error {
 	state := postgres.State(err)
 	savepointGone := state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint
 	if savepointGone {
-		t.culprit, t.escaped = m, true
+		t.culprit, t.sessionLeftTx = m, true
 	}
 	return infrastructure("batch: "+doing, err)
 }
 
 // judge decides whether a member whose effect has failed gets the error, runs again in a batch, or runs again alone. company says
-// whether other effects of the batch could have caused the failure.
+// whether other effects of the batch could have caused the failure. state is the state in which the effect has left the transaction.
 func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
-	f, err := t.observe(run, err)
-	f.Company, f.Tx = company, state
-	if !f.Excused && t.store.timedOutInSilence(run.ctx, err) {
-		f.Excused, t.silent = true, true
+	facts, err := t.observe(run, err)
+	facts.Company, facts.Tx = company, state
+	// An excused timeout does not count as an attempt. observe has excused an effect that started late. A database that does not
+	// answer is the other excuse. That check can cost a ping, so it is made only if needed.
+	if !facts.Excused && t.store.timedOutInSilence(run.ctx, err) {
+		facts.Excused = true
+		t.databaseSilent = true // after the rollback, abandon then waits only briefly for that database
 	}
 	t.lostRace = t.lostRace || failure.LostRace(err)
-	switch verdict := failure.Judge(f); verdict {
-	case failure.Again: // with neither error nor reason, the member joins the batch's second try
-		m.begun = false
-	case failure.AgainAlone: // with a reason, the member falls back to Store.Once
-		m.begun, m.reason = false, err
+	switch verdict := failure.Judge(facts); verdict {
+	case failure.Again:
+		m.retryInBatch()
+	case failure.AgainAlone:
+		m.retryAlone(err)
 	default:
-		m.err = run.explain(verdict.Explain(err))
+		err = verdict.Explain(err)
+		m.err = run.explain(err) // names HandlerTimeout if the effect has outlasted it
 	}
 }

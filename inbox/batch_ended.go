@@ -28,12 +28,12 @@ import (
 func (t *sharedTx) continueAfterCommit(taken []*member) error {
 	committed, err := t.committed(t.ctx, t.tx, taken)
 	if err != nil || !committed {
-		t.escaped = true
+		t.sessionLeftTx = true
 		return infrastructure("batch: check transaction", errors.Join(errEnded, err))
 	}
-	t.leaked = true
+	t.committedByEffect, t.endedByEffect = true, true
 	for _, m := range taken {
-		if m.wrote {
+		if m.mayHaveWritten {
 			t.store.reportCommit(&m.event)
 		}
 	}
@@ -56,28 +56,31 @@ func (t *sharedTx) committed(ctx context.Context, on postgres.Executor, taken []
 // abandon rolls the transaction back after the error cause. Usually that is all, and abandon returns cause. But if an effect had
 // ended the transaction before, abandon gives a final result to each member that must not run again, and returns errEnded.
 func (t *sharedTx) abandon(taken []*member, cause error) error {
-	state := t.rollBack(failure.Usable)
-	anyWrote := slices.ContainsFunc(taken, func(m *member) bool { return m.wrote })
-	if !anyWrote {
+	state := t.rollBack(failure.Usable) // stays Usable unless the rollback shows something else
+	anyWrote := slices.ContainsFunc(taken, func(m *member) bool { return m.mayHaveWritten })
+	if !anyWrote { // no effect has run, or savepoints have undone them all
 		return cause
 	}
-	escaped := t.escaped || state == failure.Escaped
-	// A cancelled context ends the transaction too, so an effect is only suspected if the context is still alive.
+	// Either an earlier statement or the rollback can show that the session had left the transaction.
+	leftTx := t.sessionLeftTx || state == failure.Escaped
+	// The culprit is the member after whose effect the transaction was over. A cancelled context ends the transaction too, so that
+	// effect is only suspected if the context is still alive.
 	suspected := t.culprit != nil && t.ctx.Err() == nil
-	ordinary := !escaped && !t.leaked && !suspected // nothing suggests more than a failed effect or an outage
+	ordinary := !leftTx && !t.committedByEffect && !suspected // nothing suggests more than a failed effect or an outage
 
 	// Look for a commit in any case, because an effect may have committed and then begun another transaction.
-	ctx, cancel := context.WithTimeout(context.Background(), t.lookupLimit(taken, state, ordinary))
+	limit := t.lookupLimit(taken, state, ordinary)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	committed, err := t.committed(ctx, t.store.db, taken)
 	switch {
-	case committed || t.leaked:
+	case committed || t.committedByEffect:
 		// After the commit, an effect may have begun a second transaction, whose writes were rolled back just now. abandon assumes that
 		// there was none if the batch has stopped at the culprit, or if the rollback has found no transaction.
 		endIsKnown := t.culprit != nil || state == failure.Escaped
-		successesCommitted := !t.inserting && endIsKnown
+		successesCommitted := !t.queuedInsertBegun && endIsKnown
 		t.salvage(taken, successesCommitted)
-	case escaped: // the session has left the transaction, and no commit was found: an effect has run ROLLBACK
+	case leftTx: // the session has left the transaction, and no commit was found: an effect has run ROLLBACK
 		t.giveUpAfterRollback(taken)
 	case err == nil || ordinary: // the lookup has found no commit, or it has failed while no effect is suspected
 		return cause
@@ -86,7 +89,7 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 	if err != nil {
 		t.reportUncertain(taken, err)
 	}
-	t.leaked = true // the Batch shares no more transactions after this
+	t.endedByEffect = true // the Batch shares no more transactions after this
 	return infrastructure("batch", errEnded)
 }
 
@@ -100,7 +103,7 @@ func (t *sharedTx) lookupLimit(taken []*member, state failure.TxState, ordinary 
 	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
 	cancelled := t.ctx.Err() != nil
 	lostInShutdown := state == failure.Lost && slices.ContainsFunc(taken, stopped)
-	if t.silent || cancelled || lostInShutdown {
+	if t.databaseSilent || cancelled || lostInShutdown {
 		return answerTimeout
 	}
 	return postgres.SettleTimeout
@@ -110,7 +113,7 @@ func (t *sharedTx) lookupLimit(taken []*member, state failure.TxState, ordinary 
 // each event whose effect has run.
 func (t *sharedTx) giveUpAfterRollback(taken []*member) {
 	for _, m := range taken {
-		suspect := t.culprit == nil && m.wrote
+		suspect := t.culprit == nil && m.mayHaveWritten
 		if m == t.culprit || suspect {
 			t.giveUp(m)
 		}
@@ -133,13 +136,14 @@ func (t *sharedTx) salvage(taken []*member, successesCommitted bool) {
 	}
 	losesRow := func(m *member) bool { return !keepsRow(m) }
 	if err := t.deleteInboxRows(ctx, t.store.db, taken, losesRow); err != nil {
-		t.reportUncertain(slices.DeleteFunc(slices.Clone(taken), keepsRow), err)
+		notDeleted := slices.DeleteFunc(slices.Clone(taken), keepsRow)
+		t.reportUncertain(notDeleted, err)
 	}
 	for _, m := range taken {
 		switch {
 		case keepsRow(m):
 			t.complete(ctx, m)
-		case m.wrote:
+		case m.mayHaveWritten:
 			t.giveUp(m)
 		}
 	}
@@ -148,11 +152,11 @@ func (t *sharedTx) salvage(taken []*member, successesCommitted bool) {
 // complete finishes a member that keeps its inbox row. If its effect has succeeded, complete inserts the rows that the effect has
 // queued. If the effect or that insert has failed, the member gets a permanent error, because its row now prevents a retry.
 func (t *sharedTx) complete(ctx context.Context, m *member) {
-	err := errors.Join(m.err, m.reason)
+	err := errors.Join(m.err, m.fallbackReason) // the error of a failed effect is in one of the two
 	if m.outcome == Applied && m.queuedRows != nil {
 		err = t.store.insertAlone(ctx, m.queuedRows)
 	}
-	m.salvaged = true
+	m.resultIsFinal = true
 	if m.outcome != Applied || err != nil {
 		m.outcome, m.err = 0, failure.SelfCommit.Explain(err)
 	}
@@ -164,7 +168,7 @@ func (t *sharedTx) complete(ctx context.Context, m *member) {
 // giveUp stores the member's event as a dead letter, and gives the member a permanent error.
 func (t *sharedTx) giveUp(m *member) {
 	t.store.giveUp(&m.event)
-	m.salvaged = true
+	m.resultIsFinal = true
 	m.outcome, m.err = 0, failure.SelfRollback.Explain(nil)
 }
 

@@ -25,17 +25,31 @@ type member struct {
 	finished chan struct{}   // closed when the result below is final
 
 	// These fields describe the current transaction. They are reset if the member runs again in another one.
-	begun      bool   // the effect has started, so err is the effect's own error
-	wrote      bool   // the effect has run, and no savepoint has undone it
-	queuedRows *queue // the effect's queued rows, if the transaction has no savepoints
+	keepsErr       bool   // err comes from the member's own effect, so it stays valid if the transaction fails
+	mayHaveWritten bool   // the effect has run, and no savepoint has undone it
+	queuedRows     *queue // the effect's queued rows, if the transaction has no savepoints
 
-	// These fields are the result. With neither outcome nor err, the event falls back to Store.Once.
-	outcome  Outcome
-	err      error
-	reason   error // why the event falls back
-	single   bool  // the event falls back, and Batch.single counts it
-	salvaged bool  // outcome and err are valid although the transaction has failed: see batch_ended.go
+	// These fields are the result. The first line that applies says what becomes of the event:
+	//
+	//	outcome or err is set    Batch.Once returns it.
+	//	fallbackReason is set    The event falls back to Store.Once.
+	//	none is set              The event joins its batch's second try, or falls back if there is none.
+	outcome        Outcome
+	err            error
+	fallbackReason error
+
+	fallsBack     bool // set by runBatch at the end: the event has no result, and Batch.single counts it
+	resultIsFinal bool // set by sharedTx.abandon: an effect has ended the transaction, and this event must not run again
 }
+
+// hasResult reports whether Batch.Once has an outcome or an error to return for the member.
+func (m *member) hasResult() bool { return m.outcome != 0 || m.err != nil }
+
+// retryInBatch leaves a member whose effect has failed without a result, so that it joins the batch's second try.
+func (m *member) retryInBatch() { m.keepsErr = false }
+
+// retryAlone makes a member whose effect has failed fall back to Store.Once.
+func (m *member) retryAlone(reason error) { m.keepsErr, m.fallbackReason = false, reason }
 
 // runRequest asks a member for one run of its effect. Each request has its own channel for the result. The transaction may stop
 // waiting for a slow effect, and its late result must not answer the next request.
@@ -88,7 +102,7 @@ func (m *member) requestRun(ctx context.Context, request runRequest) error {
 	request.ended = make(chan error, 1)
 	select {
 	case m.requests <- request:
-		m.wrote = true
+		m.mayHaveWritten = true
 	case <-m.ctx.Done():
 		return infrastructure("batch", context.Cause(m.ctx))
 	}

@@ -22,32 +22,34 @@ const (
 // runBatch handles the picked members in a shared transaction, adapts the Batch to the result, and finishes the members. width is
 // the Batch's width when they were picked.
 func (b *Batch) runBatch(members []*member, width int) {
-	result := b.runShared(members, b.cautious())
+	savepoints := b.cautious()
+	result := b.runShared(members, savepoints)
 	if result.spoilt {
 		b.beCautious()
-		decided := func(m *member) bool { return m.err != nil || m.reason != nil } // it has failed, or must run alone
+		decided := func(m *member) bool { return m.err != nil || m.fallbackReason != nil } // it has failed, or must run alone
 		rest := slices.DeleteFunc(slices.Clone(members), decided)
-		again := b.runShared(rest, true)
+		const withSavepoints = true
+		again := b.runShared(rest, withSavepoints)
 		result.lostRace = result.lostRace || again.lostRace
 	}
 	b.mu.Lock()
 	b.notePace(result.quick)
-	b.running--
-	b.sharing -= len(members)
-	inTime := 0 // the members that the transaction has not left out for lack of time
+	b.running--               // the open shared transactions
+	b.sharing -= len(members) // their members
+	inTime := 0               // the members that the transaction has not left out for lack of time
 	for _, m := range members {
-		if !errors.Is(m.reason, errNoTime) {
+		if !errors.Is(m.fallbackReason, errNoTime) {
 			inTime++
 		}
-		m.single = m.outcome == 0 && m.err == nil
-		if m.single {
-			b.single++
+		m.fallsBack = !m.hasResult()
+		if m.fallsBack {
+			b.single++ // the events in a transaction of their own
 		}
 	}
 	if result.lostRace {
-		b.giveWay(len(members), width)
+		b.giveWay(len(members), width) // fewer or smaller transactions hold fewer locks
 	} else if len(members) > 1 {
-		b.resize(len(members), inTime)
+		b.resize(len(members), inTime) // shrinks if time was short, and grows after enough batches without a lost race
 	}
 	b.startBatches()
 	b.mu.Unlock()
@@ -57,8 +59,8 @@ func (b *Batch) runBatch(members []*member, width int) {
 }
 
 // notePace raises quickLead after a batch of quick effects, and lowers it after any other. quickLead is thus the lead of quick
-// batches over slow ones. While it is above 0, events wait a little for full batches (mustFill). Call notePace while b.sharing still
-// includes the batch.
+// batches over slow ones. While it is above 0, events wait a little for full batches (mustFill). Call notePace while
+// b.sharing still includes the batch.
 //
 // That wait only pays under a backlog. So no batch counts as quick while there are too few events to fill one, or while each event
 // can have its own transaction.
@@ -74,7 +76,7 @@ func (b *Batch) notePace(quick bool) {
 
 // batchResult is what a Batch learns from one shared transaction.
 type batchResult struct {
-	spoilt   bool // a failed effect has rolled all effects back, so the members with neither err nor reason must run again
+	spoilt   bool // a failed effect has rolled all effects back, so the members with neither err nor fallbackReason must run again
 	lostRace bool // the transaction has lost a race for a lock
 	quick    bool // the effects took less than quickEffect on average
 }
@@ -86,19 +88,19 @@ func (b *Batch) runShared(members []*member, savepoints bool) batchResult {
 		return batchResult{}
 	}
 	t := &sharedTx{effectTx: effectTx{store: b.store, limits: b.config.Limits}, savepoints: savepoints}
-	reason := t.run(members)
-	if t.leaked {
+	txErr := t.run(members)
+	if t.endedByEffect { // a handler that commits or rolls back by itself endangers every event that shares its transaction
 		b.unshared.Store(true)
 	}
-	if errors.Is(reason, errSpoilt) {
+	if errors.Is(txErr, errSpoilt) {
 		return batchResult{spoilt: true, lostRace: t.lostRace}
 	}
 	for _, m := range members {
-		if m.reason == nil {
-			m.reason = reason
+		if m.fallbackReason == nil {
+			m.fallbackReason = txErr
 		}
 	}
-	return batchResult{lostRace: t.lostRace, quick: t.quick}
+	return batchResult{lostRace: t.lostRace, quick: t.effectsWereQuick}
 }
 
 // cautious counts one more transaction, and reports whether it must use savepoints.

@@ -14,7 +14,7 @@ import "github.com/millrace-go/millrace/internal/transport"
 // calmBatches is how many full batches in a row must lose no race before the size or the width grows.
 const calmBatches = 16
 
-// width returns over how many transactions the events spread.
+// width returns over how many transactions the events spread: as many as the pool allows, less those that lost races have cut.
 func (b *Batch) width() int { return max(b.widest-b.widthCut, transport.MinBatchesAtOnce) }
 
 // giveWay reacts to a batch of n events that has lost a race. widthAtStart is the width when that batch began. One conflict often
@@ -32,7 +32,7 @@ func (b *Batch) giveWay(n, widthAtStart int) {
 }
 
 // resize reacts to a batch of n events that has lost no race. inTime is how many of their effects could start before the
-// transaction's time was up (batchTime).
+// transaction's time, at most a second, was up.
 func (b *Batch) resize(n, inTime int) {
 	b.calmEvents += n
 	// The events that were not in time now run alone. If many transactions are open, that slows a busy server down further.
@@ -62,7 +62,7 @@ func (b *Batch) shrink(inTime int) {
 // A lost race can stop all open transactions, so small batches wait longer if many are open. At a size of 2 with 10 open
 // transactions, the Batch grows after 160 events, and not after 32.
 func (b *Batch) calmEventsToGrow() int {
-	open := min(b.running+b.single, b.widest)
+	open := min(b.running+b.single, b.widest) // shared transactions, and those of single events
 	return calmBatches * max(b.size, open)
 }
 

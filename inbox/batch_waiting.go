@@ -4,7 +4,10 @@ package inbox
 // Under heavy load, the batches should be large. So an event starts at once while few transactions are open, and events gather only
 // while many are.
 //
-// batch_size.go explains the size and the width. The methods that do not lock b.mu expect their caller to hold it.
+// The size is the most events in one transaction, and the width is the most open transactions. The Batch adapts both to its handlers.
+// b.running counts the open shared transactions, b.sharing their members, and b.single the events in a transaction of their own.
+//
+// The methods that do not lock b.mu expect their caller to hold it.
 
 import (
 	"cmp"
@@ -23,7 +26,8 @@ const (
 )
 
 // startSingle reports whether an event can run alone at once, because no other event waits and there is room for a transaction. If
-// so, call endSingle after that transaction. widest is the current value for Batch.widest.
+// so, call endSingle after that transaction. widest is how many transactions the pool allows now. startSingle stores it, because
+// the limit of a pool can change.
 func (b *Batch) startSingle(widest int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,7 +45,7 @@ func (b *Batch) endSingle() {
 	defer b.mu.Unlock()
 	b.single--
 	if b.size == 1 { // at this size no batches run, so single events must count, or the size would never grow again
-		b.resize(1, 1)
+		b.resize(1, 1) // as for a batch of one event, which was in time
 	}
 	b.startBatches()
 }
@@ -54,7 +58,7 @@ func (b *Batch) endSingle() {
 // many short transactions beside a few long ones.
 func (b *Batch) hasRoom(n int) bool {
 	if b.config.Wait != 0 {
-		return false
+		return false // the user has asked that events wait for a full batch
 	}
 	open := b.running + b.single
 	if open < transport.MinBatchesAtOnce {
@@ -72,7 +76,7 @@ func (b *Batch) hasRoom(n int) bool {
 // mustFill reports whether an even share is too little, so that only a full batch has room. That is so while effects are quick,
 // because a small batch then costs almost as much as a full one. It ends when the oldest member has waited for fillWait.
 func (b *Batch) mustFill() bool {
-	effectsAreQuick := b.quickLead > 0
+	effectsAreQuick := b.quickLead > 0 // runBatch has lately seen more quick batches than slow ones
 	waitedEnough := len(b.waiting) > 0 && time.Since(b.waiting[0].since) >= fillWait
 	return effectsAreQuick && !waitedEnough
 }
@@ -125,7 +129,7 @@ func (b *Batch) startBatches() {
 	case len(b.waiting) == 0:
 	case b.mayStartAfterWait():
 		b.startBatchesAfter(wait)
-	case b.quickLead > 0: // mustFill ends after fillWait
+	case b.quickLead > 0: // effects are quick, so the members wait for a full batch, but only for fillWait
 		b.startBatchesAfter(fillWait)
 	}
 }

@@ -56,7 +56,7 @@ func (t *effectTx) connect(ctx context.Context) (err error) {
 		switch {
 		case err == nil:
 			return nil
-		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err):
+		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err): // the latter begins without the values of ctx
 			return infrastructure("begin", err)
 		case try == 2:
 			return failure.Lasting(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
@@ -82,9 +82,10 @@ var ownRowSQL string
 func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 	ended := run.ctx.Err()
 	f := failure.Facts{
-		Error: failure.KindOf(err), Excused: run.late,
+		Error: failure.KindOf(err), Excused: run.startedLate,
 		TimedOut: errors.Is(ended, context.DeadlineExceeded), Stopped: errors.Is(ended, context.Canceled),
 	}
+	// Starved means that the effect timed out while it waited for a second connection, which other effects held.
 	f.Starved, err = t.slot.noteStarvation(&run.watch, err, run.allowed)
 	return f, err
 }
@@ -110,10 +111,10 @@ func (t *soleTx) probe(f failure.Facts, err error) failure.TxState {
 	switch {
 	case err != nil:
 		return failure.Aborted
-	case !same:
+	case !same: // the effect has run COMMIT or ROLLBACK as a statement
 		return failure.Escaped
 	}
-	t.intact = true
+	t.confirmedOpen = true // the effect cannot have committed, so judge need not look for its row
 	return failure.Usable
 }
 
@@ -124,18 +125,19 @@ func (t *effectTx) rollBack(before failure.TxState) failure.TxState {
 	t.endTx()
 	switch {
 	case errors.Is(err, sql.ErrTxDone):
-		return failure.Ended
-	case t.idle, postgres.NoTransaction(err), before == failure.Escaped:
-		return failure.Escaped
+		return failure.Ended // the effect has called Commit or Rollback, or the transaction was cancelled
+	case t.pgxSawNoTx, postgres.NoTransaction(err), before == failure.Escaped:
+		return failure.Escaped // the effect has run COMMIT or ROLLBACK as a statement
 	case postgres.Busy(err):
-		return failure.Busy
+		return failure.Busy // the effect has left rows open
 	case err != nil:
-		return failure.Lost
+		return failure.Lost // the connection is gone
 	}
 	return before
 }
 
-// notCommitted returns the facts that an error of COMMIT reveals.
+// notCommitted returns the facts that an error of COMMIT reveals. Their Step is Commit if the COMMIT may have succeeded, and Finish if
+// it has certainly failed.
 func notCommitted(err error) failure.Facts {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err)}
 	switch {
@@ -195,6 +197,7 @@ func (s *Store) ranThrough(ctx context.Context, since time.Time) bool {
 	return known.seen.Before(since)
 }
 
+// answers reports whether the database answers a ping in time.
 func (s *Store) answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()

@@ -37,10 +37,10 @@ var errLate = errors.New("the handler has ended")
 
 // queue collects the rows of one effect. The effect may add them from several goroutines.
 type queue struct {
-	mu     sync.Mutex
-	closed bool  // the effect has returned
-	failed error // the error of the first row that add has refused
-	broken error // the error of Fail; unlike failed, it survives a rollback to a savepoint
+	mu      sync.Mutex
+	closed  bool  // the effect has returned
+	refusal error // the error of the first row that add has refused
+	failErr error // the error of Fail; unlike refusal, it survives a rollback to a savepoint
 
 	groups     []rowGroup     // in the order of the calls; the queries A, A, B, A make three groups
 	groupCount map[string]int // how many groups each query has
@@ -62,8 +62,8 @@ func (q *queue) add(query string, args []any) error {
 		return fmt.Errorf("inbox: queue insert: %w", errLate)
 	case err != nil:
 		err = fmt.Errorf("inbox: queue insert: %w", err)
-		if q.failed == nil {
-			q.failed = err
+		if q.refusal == nil {
+			q.refusal = err
 		}
 		return err
 	}
@@ -87,7 +87,7 @@ func (q *queue) close(err error) (hasRows bool, _ error) {
 	defer q.mu.Unlock()
 	q.closed = true
 	if err == nil {
-		err = cmp.Or(q.broken, q.failed)
+		err = cmp.Or(q.failErr, q.refusal)
 	}
 	return len(q.groups) > 0, err
 }
@@ -98,12 +98,12 @@ func (q *queue) Savepoint() (rollBack func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	// A shallow copy is enough, because add only appends rows, and each copied group keeps its present length.
-	groups, groupCount, failed := slices.Clone(q.groups), maps.Clone(q.groupCount), q.failed
+	groups, groupCount, refusal := slices.Clone(q.groups), maps.Clone(q.groupCount), q.refusal
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		if !q.closed {
-			q.groups, q.groupCount, q.failed = groups, groupCount, failed
+			q.groups, q.groupCount, q.refusal = groups, groupCount, refusal
 		}
 	}
 }
@@ -112,9 +112,10 @@ func (q *queue) Savepoint() (rollBack func()) {
 func (q *queue) Fail(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.broken = fmt.Errorf("inbox: %w", err)
+	q.failErr = fmt.Errorf("inbox: %w", err)
 }
 
+// Closed reports whether the effect has returned, so that the queue takes no more rows.
 func (q *queue) Closed() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -167,7 +168,7 @@ func nextInsert(queues []*queue) (string, []any) {
 				values.WriteString(", ")
 			}
 			rows++
-			insert.writeRow(&values, len(args))
+			insert.writeRow(&values, len(args)) // placeholders such as ($3, $4), numbered after the arguments so far
 			args = append(args, row...)
 			size += bytesOf(row)
 		}
@@ -176,6 +177,7 @@ func nextInsert(queues []*queue) (string, []any) {
 			break
 		}
 	}
+	// before is the text up to VALUES, and behind is an ON CONFLICT clause, if the query has one.
 	return insert.before + " " + values.String() + " " + insert.behind, args
 }
 
@@ -186,11 +188,12 @@ func nextInsert(queues []*queue) (string, []any) {
 // statement.
 func nextQuery(queues []*queue) (first rowInsert) {
 	for _, q := range queues {
-		if len(q.groups) == 0 || q.groups[0].query == first.query {
+		if len(q.groups) == 0 || q.groups[0].query == first.query { // first has been found to have rows further back
 			continue
 		}
 		insert := q.groups[0].rowInsert
-		if !slices.ContainsFunc(queues, func(other *queue) bool { return other.hasFurtherBack(insert.query) }) {
+		hasRowsFurtherBack := func(other *queue) bool { return other.hasFurtherBack(insert.query) }
+		if !slices.ContainsFunc(queues, hasRowsFurtherBack) {
 			return insert
 		}
 		if first.query == "" {

@@ -54,7 +54,7 @@ func basicCopy(v reflect.Value) (value any, ok bool) {
 		}
 		v = v.Elem()
 	}
-	if !v.IsValid() {
+	if !v.IsValid() { // the argument is nil
 		return nil, true
 	}
 	if at, ok := v.Interface().(time.Time); ok {

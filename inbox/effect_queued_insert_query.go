@@ -78,7 +78,9 @@ func rowInsertOf(query string, columns int) (rowInsert, error) {
 // newRowInsert splits a query around its row, which must be exactly ($1, $2, ...) with the given number of columns. It refuses a
 // query whose other parts could depend on the row, because merging rows would change its result.
 func newRowInsert(query string, columns int) (rowInsert, error) {
-	before, rest := "", query // in the end, the text before $1 and the text after the last parameter
+	// Cut the query at $1, $2 and so on. Only a comma may stand between two parameters. Afterwards, before is the text before $1, and
+	// rest is the text after the last parameter.
+	before, rest := "", query
 	for n := range columns {
 		text, behind, found := strings.Cut(rest, "$"+strconv.Itoa(n+1))
 		switch {

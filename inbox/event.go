@@ -46,7 +46,8 @@ type Event struct {
 
 	// presumedSkip is set if the consumer probably has no route for the event. Its row may then be inserted as a skip at once.
 	presumedSkip *roster.Presumed
-	// slotUse says from which share of the pool's slots the transaction gets its slot. A replayed event always counts as a retry.
+	// slotUse says whether the transaction counts as a retry or as a batch. Each of these may use only a share of the pool's
+	// connections. A replayed event always counts as a retry.
 	slotUse slots.Use
 	// budget is set if the event has left a Batch for a transaction of its own. It is the effect's budget before that detour.
 	budget time.Duration
@@ -120,7 +121,7 @@ func (e Event) columns() ([]any, error) {
 	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
 }
 
-// storedHeaders returns the value of the column headers. event_headers.go describes the format.
+// storedHeaders returns the value of the column headers: a JSON object, with base64 for each name or value that is not plain text.
 func (e Event) storedHeaders() ([]byte, error) {
 	plain := postgres.IsText
 	if e.ascii {

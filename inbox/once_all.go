@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
@@ -28,7 +29,7 @@ import (
 // events must all have the same topic. A replayed event that has been finished or claimed again meanwhile gets the outcome Blocked.
 //
 // The effect waits for locks as briefly as in a Batch, and must neither commit nor roll back. A panic rolls back and becomes an
-// error.
+// error. As in Once, a successful effect is rolled back if Millrace's subscriber has stopped waiting for its handler.
 func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx, fresh []int) error) ([]Outcome, error) {
 	if err := errors.Join(validateAll(events), limits.Validate()); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
@@ -41,12 +42,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	if limits.IdleTimeout == 0 {
 		limits.IdleTimeout = budget + idleMargin
 	}
-	members := make([]*member, len(events))
-	storage := make([]member, len(events)) // one allocation for all members
-	for i, e := range events {
-		storage[i] = member{ctx: ctx, event: e, budget: budget}
-		members[i] = &storage[i]
-	}
+	members := membersOf(ctx, events, budget)
 	// The transaction must outlive ctx to commit during a shutdown. Until the events are taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock.
 	t := &sharedTx{effectTx: effectTx{store: s, limits: limits}}
@@ -54,30 +50,41 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
-	if err := t.begin(&events[0], admission.Terms{}); err != nil {
+	if err := t.begin(&events[0], admission.Terms{}); err != nil { // no terms: begin checks for no pause, and has no time limit
 		return nil, err
 	}
-	take := t.take
+	take := t.take // inserts the rows of new events
 	if events[0].Replayed {
-		take = t.takeClaimed
+		take = t.takeClaimed // changes the existing rows to done
 	}
 	taken, err := take(members)
 	if err != nil {
 		return nil, infrastructure("take events", err)
 	}
-	if !detach() {
+	if !detach() { // ctx has cancelled the transaction meanwhile
 		return nil, infrastructure("take events", context.Cause(ctx))
 	}
 	outcomes, fresh := outcomesOf(members, taken)
 	if slices.Contains(outcomes, Blocked) {
 		return outcomes, infrastructure("take events", ErrBlocked)
 	}
-	t.extend(limits.IdleTimeout)
-	defer t.releaseTakenAfterwards()
+	t.extend(limits.IdleTimeout)     // from here on, only this time limit cancels the transaction
+	defer t.releaseTakenAfterwards() // makes the next event of each key due, if the transaction itself could not
 	if err := t.applyAll(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) }); err != nil {
 		return nil, err
 	}
 	return outcomes, nil
+}
+
+// membersOf returns a member for each event. They need no channels, because OnceAll calls the effect itself.
+func membersOf(ctx context.Context, events []Event, budget time.Duration) []*member {
+	members := make([]*member, len(events))
+	storage := make([]member, len(events)) // one allocation for all members
+	for i, e := range events {
+		storage[i] = member{ctx: ctx, event: e, budget: budget}
+		members[i] = &storage[i]
+	}
+	return members
 }
 
 // validateAll checks that the events can share the transaction of OnceAll.
@@ -129,10 +136,10 @@ func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx
 		defer run.done()
 		result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
 		_, err = t.afterEffect(run, result)
-		t.queues = []*queue{&run.queuedRows}
-		first.queuedRows = &run.queuedRows
+		t.queues = []*queue{&run.queuedRows} // commit inserts these rows
+		first.queuedRows = &run.queuedRows   // abandon inserts them instead if the effect has committed by itself
 		for _, m := range taken {
-			m.wrote = true
+			m.mayHaveWritten = true
 			if err == nil {
 				m.outcome = Applied
 			}

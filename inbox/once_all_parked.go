@@ -1,7 +1,8 @@
 package inbox
 
 // This file has the steps of OnceAll for a slice of replayed events. Their rows exist already, so the transaction updates them to
-// done. Further events may wait behind them, so it also releases their keys. once_parked.go does the same for a single event.
+// done. Further events may wait behind them, so it also releases their keys: it makes the next event of each key due.
+// once_parked.go does the same for a single event.
 
 import (
 	"context"
@@ -52,12 +53,18 @@ func (t *sharedTx) takeClaimed(members []*member) ([]*member, error) {
 		ids[i], claims[i] = m.event.ID, m.event.Claim
 	}
 	keys := &takenKeys{consumer: first.Consumer, topic: first.Delivery.Topic}
+	// Both lock limits are short, because all events of the slice wait together.
 	takeLock := min(t.limits.LockTimeout, batchLockTimeout)
 	effectLockMS := min(batchTime.Milliseconds(), t.limits.effectLockMS(members[0].budget))
-	var idList, hashList []byte // JSON arrays
-	err := t.tx.QueryRowContext(t.ctx, t.store.query(sliceTakeSQL),
-		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(takeLock), first.Consumer, ids, claims, effectLockMS).
-		Scan(&idList, &hashList, &keys.noneParked, &t.xid, &keys.role, &keys.fixedSnapshot, new(string))
+	args := []any{
+		postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(takeLock), // $1, $2: the limits of this statement
+		first.Consumer, ids, claims, // $3 to $5
+		effectLockMS, // $6: the lock limit of the effect
+	}
+	var idList, hashList []byte    // JSON arrays: the ids of the taken events, and the hashes of their keys
+	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
+	row := t.tx.QueryRowContext(t.ctx, t.store.query(sliceTakeSQL), args...)
+	err := row.Scan(&idList, &hashList, &keys.noneParked, &t.xid, &keys.role, &keys.fixedSnapshot, ignoredSettings)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +76,8 @@ func (t *sharedTx) takeClaimed(members []*member) ([]*member, error) {
 	if len(taken) == len(members) {
 		return members, nil
 	}
-	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return !slices.Contains(taken, m.event.ID) }), nil
+	notTaken := func(m *member) bool { return !slices.Contains(taken, m.event.ID) }
+	return slices.DeleteFunc(slices.Clone(members), notTaken), nil
 }
 
 // hasKeys reports whether the transaction has keys to release.
@@ -77,7 +85,7 @@ func (t *sharedTx) hasKeys() bool { return t.keys != nil && len(t.keys.hashes) >
 
 // releasesLater reports whether the keys must be released in a second transaction. With a fixed snapshot, the first would miss a
 // follower that was stored after its start. And if the effect has ended the first transaction, nothing more can run in it.
-func (t *sharedTx) releasesLater() bool { return t.keys.fixedSnapshot || t.leaked }
+func (t *sharedTx) releasesLater() bool { return t.keys.fixedSnapshot || t.endedByEffect }
 
 // releaseTaken makes the next event of each taken key due, as the last step before the commit.
 func (t *sharedTx) releaseTaken() error {
@@ -96,20 +104,25 @@ func (t *sharedTx) releaseTakenAfterwards() {
 	if !t.hasKeys() || !t.releasesLater() {
 		return
 	}
-	t.endTx()
+	t.endTx() // frees the connection first, because the pool may have no other for the second transaction
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
-	err := shortTx.Run(ctx, t.store.db, func(tx *sql.Tx) error { return t.store.releaseKeys(ctx, tx, t.keys, false) })
+	const noneParked = false // the first transaction is over, so a key may have a parked event again
+	err := shortTx.Run(ctx, t.store.db, func(tx *sql.Tx) error { return t.store.releaseKeys(ctx, tx, t.keys, noneParked) })
 	if err != nil {
 		t.store.logger.Info("Cannot release the next events of a slice's keys; they wait for the next sweep",
 			watermill.LogFields{"consumer": t.keys.consumer, "topic": t.keys.topic, "error": err.Error()})
 	}
 }
 
-// releaseKeys does what Store.releaseNext does, for several keys. It locks them in a statement of its own, because only the next
-// statement sees the followers whose transactions the locks have waited for.
+// releaseKeys makes the first follower of each key due, or unblocks a key that has none. noneParked says that no key has a parked
+// event, which saves the search for one.
+//
+// It locks the keys in a statement of its own, because only the next statement sees the followers whose transactions the locks have
+// waited for.
 func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, noneParked bool) error {
-	locked, err := postgres.Collect(ctx, tx, func(hash *[]byte) []any { return []any{hash} }, s.query(lockKeysSQL), keys.consumer, keys.topic, keys.hashes)
+	scanHash := func(hash *[]byte) []any { return []any{hash} }
+	locked, err := postgres.Collect(ctx, tx, scanHash, s.query(lockKeysSQL), keys.consumer, keys.topic, keys.hashes)
 	if err != nil || len(locked) == 0 {
 		return err
 	}

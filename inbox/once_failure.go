@@ -26,14 +26,16 @@ var errClosedEarly = errors.New("the connection was closed before COMMIT")
 // failed checks whether the database answers. Otherwise a statement that always times out would count as an outage, and be retried for
 // ever.
 func (t *soleTx) failed(run *effectRun, err error) error {
-	stop := t.hurryAfter(run.ctx, true)
+	const rollsBack = true
+	stop := t.hurryAfter(run.ctx, rollsBack) // a database that does not answer must not delay the retry
 	defer stop()
 	f, err := t.observe(run, err)
-	state := t.probe(f, err)
+	state := t.probe(f, err) // may ask the server whether the session is still in this transaction
 	f.Tx = t.rollBack(state)
+	// If the connection is gone, find out whether the database is at fault. A permanent error counts in either case.
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {
-		t.silent = t.store.timedOutInSilence(run.ctx, err)
-		f.Excused = f.Excused || t.silent
+		t.databaseSilent = t.store.timedOutInSilence(run.ctx, err)
+		f.Excused = f.Excused || t.databaseSilent     // an excused timeout does not count as an attempt
 		declaredOutage := f.Error == failure.Declared // the error wraps ErrInfrastructure, so no ping is needed
 		f.Answers = !declaredOutage && t.store.answers(run.ctx)
 	}
@@ -44,7 +46,7 @@ func (t *soleTx) failed(run *effectRun, err error) error {
 // has timed out, and the effect has ignored the error. This must not count as an outage, or the event would be retried for ever.
 func (t *soleTx) notSent(run *effectRun) error {
 	f, err := t.observe(run, errClosedEarly)
-	f.Step = failure.Finish
+	f.Step = failure.Finish // the effect has succeeded, and no COMMIT was sent
 	f.Tx = t.rollBack(failure.Lost)
 	// If the database has been running all the time, no outage can have closed the connection.
 	f.RanThrough = f.Tx == failure.Lost && !f.Stopped && t.store.ranThrough(t.ctx, t.began)
@@ -54,7 +56,8 @@ func (t *soleTx) notSent(run *effectRun) error {
 // notReleased rolls back after the statement that releases the key has failed. That statement is the first after the effect, so the
 // effect may be at fault. For example, the effect may have left sql.Rows open, or ignored an error that aborted the transaction.
 func (t *soleTx) notReleased(err error) error {
-	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err), Tx: t.rollBack(failure.Usable)}
+	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err)}
+	f.Tx = t.rollBack(failure.Usable)
 	switch {
 	case f.Tx != failure.Usable: // the rollback has found the cause
 	case failure.IgnoredError(err):
@@ -87,16 +90,18 @@ func commitError(err error) error {
 // judge turns the facts about a failed transaction into the error for the caller. It first checks whether the effect has committed by
 // itself. If the effect has done so and returned no error, the event is handled, and judge returns nil.
 func (t *soleTx) judge(f failure.Facts, err error) error {
-	t.endTx()
-	endedByEffect := f.Tx == failure.Escaped || f.Tx == failure.Ended && t.ctx.Err() == nil
+	t.endTx()                                                  // frees the connection first, because the pool may have no other for the queries below
+	endedInSQL := f.Tx == failure.Escaped                      // by the statement COMMIT or ROLLBACK
+	endedByCall := f.Tx == failure.Ended && t.ctx.Err() == nil // by Commit or Rollback, and not by a cancelled context
+	endedByEffect := endedInSQL || endedByCall
 	switch {
 	case endedByEffect: // only the event's row shows whether the effect has committed or rolled back
 		if t.hasCommitted() {
 			f.Tx = failure.Committed
 		}
-	case t.intact: // the effect has not ended the transaction, so it has not committed
+	case t.confirmedOpen: // probe has found the session still in the transaction, so the effect has not committed
 	case f.Step == failure.Commit: // a row would prove nothing, because the inbox's own COMMIT may have succeeded
-	case t.silent, f.Stopped && f.Tx == failure.Lost: // a query would only delay the retry or the shutdown
+	case t.databaseSilent, f.Stopped && f.Tx == failure.Lost: // the database seems down: a query would only delay the retry or the shutdown
 	default:
 		t.reportUnseenCommit()
 	}
@@ -104,9 +109,7 @@ func (t *soleTx) judge(f failure.Facts, err error) error {
 	switch verdict {
 	case failure.SelfCommit:
 		t.store.reportCommit(t.event)
-		// The event's row is done, so the key must continue as it does after soleTx.commit.
-		t.handOver(false)
-		t.releaseAfterwards()
+		t.continueKey()
 		if f.Step != failure.Effect { // the effect itself returned nil, and only a later step has failed
 			return nil
 		}
@@ -138,9 +141,16 @@ func (t *soleTx) reportUnseenCommit() {
 	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
 		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
 			failure.SelfCommit.Explain(nil), t.event.logFields())
-		t.handOver(false) // the row is done in either case, so the key must continue
-		t.releaseAfterwards()
+		t.continueKey() // the row is done in either case
 	}
+}
+
+// continueKey lets the next event of the key run, after the event's row was committed by someone other than the inbox. The worker
+// gets that event if it was claimed together with this one. Otherwise a separate transaction makes it due.
+func (t *soleTx) continueKey() {
+	const claimIsCertain = false // only the inbox's own COMMIT proves that the claim on the next event has committed
+	t.handOver(claimIsCertain)
+	t.releaseAfterwards()
 }
 
 // done asks on another connection whether the event's row has committed as done.

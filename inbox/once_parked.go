@@ -11,6 +11,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +23,8 @@ import (
 //go:embed sql/take.sql
 var takeTemplate string
 
-// takeSQL is take.sql with the condition filled in that it shares with the claims.
+// takeSQL is the complete take.sql. attemptedSQL says whether a handler has run for the follower before. The statements with which a
+// Subscriber claims events use the same condition.
 var takeSQL = strings.Replace(takeTemplate, "{{attempted}}", attemptedSQL, 1)
 
 // takenRow is the result of take.sql.
@@ -34,36 +36,47 @@ type takenRow struct {
 	follower      claimedRow // that follower, if the statement has also claimed it; otherwise its EventID is empty
 }
 
-// prepareTake puts take.sql and its parameters into o. Once o has run, its result is in t.row.
+// prepareTake puts take.sql and its parameters into o, a statement that can be sent together with BEGIN. Once o has run,
+// its result is in t.row.
 //
 // deadHash is nil for a parked event. For a dead letter that was put back on its topic, it is the hash of the delivered payload,
 // which must match the stored one.
 func (t *soleTx) prepareTake(o *postgres.Opening, budget time.Duration, deadHash []byte) {
 	e, limits := t.event, t.limits
-	var followerClaim time.Duration // with 0, the follower is not claimed
+	var followerClaim time.Duration // for how long to claim the follower; with 0, it only becomes due
+	// A worker delivers several events of a key in a row, which is called its turn. take.sql leaves out a follower that was blocked
+	// after the turn began, because a replay may have put another event in front of it. The time is null for a turn's first event.
 	var turnBegan sql.NullTime
-	if t.mark != nil {
-		followerClaim, turnBegan = t.mark.followerClaim, t.mark.turnBegan
+	if t.worker != nil { // a Subscriber's worker has delivered this event
+		followerClaim, turnBegan = t.worker.followerClaim, t.worker.turnBegan
 	}
 	if followerClaim > 0 {
 		followerClaim += budget // the follower's claim is already running while this event's effect runs
 	}
 	row := &takenRow{key: recordKey{consumer: e.Consumer}}
 	o.Statement = t.store.query(takeSQL)
-	o.Args = []any{postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout),
-		e.Consumer, e.ID, e.attempts(), e.Claim, limits.effectLockMS(budget), postgres.Nullable(deadHash), followerClaim.Milliseconds(), turnBegan}
-	o.Dest = append([]any{&row.key.topic, &row.key.hash, &row.role, &row.fixedSnapshot, new(string), &row.released}, row.follower.columns()...)
+	o.Args = []any{
+		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout), // $1, $2: the limits of this statement
+		e.Consumer, e.ID, e.attempts(), e.Claim, // $3 to $6: the event
+		limits.effectLockMS(budget),             // $7: the lock limit of the effect
+		postgres.Nullable(deadHash),             // $8
+		followerClaim.Milliseconds(), turnBegan, // $9, $10: the follower
+	}
+	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
+	ownColumns := []any{&row.key.topic, &row.key.hash, &row.role, &row.fixedSnapshot, ignoredSettings, &row.released}
+	o.Dest = slices.Concat(ownColumns, row.follower.columns())
 	t.row = row
 }
 
 // takeStored runs take.sql, or reads its result if it was already sent with BEGIN. It returns false if the row has changed
-// meanwhile, for example because another process has claimed the event. See prepareTake for deadHash.
+// meanwhile, for example because another process has claimed the event. deadHash is nil for a parked event, and the
+// hash of the delivered payload for a dead letter.
 func (t *soleTx) takeStored(budget time.Duration, deadHash []byte) (taken bool, err error) {
 	sentWithBegin := t.event.Replayed && t.opening != nil && t.opening.Sent
 	if sentWithBegin {
 		taken, err = t.opening.Rows == 1, t.opening.Failure
 	} else {
-		o := new(postgres.Opening)
+		o := new(postgres.Opening) // here it only holds the statement, its parameters and the places for its result
 		t.prepareTake(o, budget, deadHash)
 		err = t.tx.QueryRowContext(t.ctx, o.Statement, o.Args...).Scan(o.Dest...)
 		taken = err == nil
@@ -71,9 +84,10 @@ func (t *soleTx) takeStored(budget time.Duration, deadHash []byte) (taken bool, 
 			err = nil
 		}
 	}
-	// Only a parked event blocks its key. A dead letter does not.
-	commitMustRelease := taken && t.event.Replayed && !t.row.released
-	if commitMustRelease {
+	// A parked event blocks its key, and a dead letter does not. If take.sql has not made a follower parked, the key must be released
+	// after the effect. Setting t.key asks commit to do so. The other two fields say under which role, and in which transaction.
+	keyStillBlocked := taken && t.event.Replayed && !t.row.released
+	if keyStillBlocked {
 		t.key, t.role, t.fixedSnapshot = t.row.key, t.row.role, t.row.fixedSnapshot
 	}
 	return taken, err
@@ -89,11 +103,12 @@ func (t *soleTx) handOver(committed bool) {
 		return
 	}
 	follower := &t.row.follower
-	if t.mark.handOver(follower, committed) {
+	if accepted := t.worker.handOver(follower, committed); accepted {
 		return
 	}
+	// Free the connection first, because the pool may have no other for the next statement.
 	t.endTx()
-	endNow := claimEnd{id: follower.EventID, number: follower.Claim}
+	endNow := claimEnd{id: follower.EventID, number: follower.Claim} // without a delay, the claim ends at once
 	if err := t.store.setClaimEnd(context.WithoutCancel(t.ctx), t.event.Consumer, endNow); err != nil {
 		t.store.logger.With(t.event.logFields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
 	}
