@@ -47,6 +47,7 @@ func (c *changed) closeColumns() []any {
 
 // change finds the events of an operation, changes them with do in one transaction, and reports the result for each. do gets the
 // events as two parallel arrays for its statement, and returns those that it has changed. A dry run does not call do.
+// within names the states that do accepts, so that the report can say why another event was left alone.
 func (s *Store) change(
 	ctx context.Context, op Operation, by By, within scope, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
 ) ([]Change, error) {
@@ -104,14 +105,14 @@ func (s *Store) selectedEvents(ctx context.Context, selection Selection) ([]Ref,
 // an error, which rolls the operation back.
 func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Operation, within scope, named []Ref, done []changed) ([]Change, error) {
 	consumers, eventIDs := refColumns(named)
-	now, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
+	current, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
 		s.query(statesSQL), pq.Array(consumers), pq.Array(eventIDs))
 	if err != nil {
 		return nil, err
 	}
 	states := map[Ref]string{} // the current state of each event that has a row
 	before := map[Ref]string{} // the earlier state of each changed event
-	for _, c := range now {
+	for _, c := range current {
 		states[c.Ref] = c.state
 	}
 	for _, c := range done {
@@ -127,7 +128,7 @@ func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Oper
 		seen[ref] = true
 		change := Change{Ref: ref, State: states[ref]}
 		state, isChanged := before[ref]
-		if op.DryRun {
+		if op.DryRun { // no statement has run, so predict its result
 			state = change.State
 			isChanged = within.has(state)
 		}
@@ -135,7 +136,7 @@ func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Oper
 		case isChanged:
 			change.State = state
 			count++
-		case change.State == "":
+		case change.State == "": // the event has no row
 			change.Err = ErrNotFound
 		default:
 			change.Err = fmt.Errorf("%w: it is %s", within.refusal, change.State)
@@ -153,7 +154,7 @@ func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Oper
 func (s *Store) closeEvents(
 	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by By, action, detail string,
 ) ([]changed, error) {
-	const onlyBlocked = false
+	const onlyBlocked = false // close dead and parked events too
 	closed, err := postgres.Collect(ctx, tx, (*changed).closeColumns, s.query(closeSQL),
 		consumers, eventIDs, state, correctedBy, by.Actor, action, by.Reason, detail, onlyBlocked)
 	if err != nil {
@@ -173,7 +174,8 @@ func (s *Store) closeEvents(
 	return closed, nil
 }
 
-// refuseCalling returns ErrCalling if one of the events is in a call. The caller has locked their rows, so no other call can begin.
+// refuseCalling returns ErrCalling if handlers.Call is calling another system for one of the events. The transaction has locked
+// their rows, so no other call can begin.
 func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) error {
 	calling, err := postgres.Collect(ctx, tx, func(r *Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.query(callingSQL), consumers, eventIDs)
 	if err != nil || len(calling) == 0 {

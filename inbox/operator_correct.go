@@ -101,8 +101,8 @@ func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Pub
 	if err != nil {
 		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
 	}
-	given := c.NewID
-	if given == "" {
+	givenID := c.NewID
+	if givenID == "" {
 		c.NewID = uuid.Must(uuid.NewV7()).String()
 	}
 	corrected, err := s.correct(ctx, c, publisher, by)
@@ -110,28 +110,31 @@ func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Pub
 		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
 	}
 	if c.DryRun {
-		corrected.EventID = given // a real run would generate another id
+		corrected.EventID = givenID // a real run would generate another id
 	}
 	return corrected, nil
 }
 
 // correct is the work of Correct, for a valid Correction that has its NewID.
 func (s *Store) correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (corrected Corrected, err error) {
-	original, corrected, err := s.correction(ctx, c)
+	original, corrected, err := s.planCorrection(ctx, c)
 	if err != nil {
 		return Corrected{}, err
 	}
+	// The detail goes into the audit row. It has only sizes, because a payload may have personal data.
 	detail, err := json.Marshal(map[string]any{
 		"corrected_by": c.NewID, "destination": corrected.Topic, "old_bytes": corrected.Diff.OldBytes, "new_bytes": corrected.Diff.NewBytes,
 	})
 	if err != nil {
 		return Corrected{}, err
 	}
+	// operate runs the function in a transaction, and repeats it after a deadlock, for example.
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		// The original was read before this transaction, but is still current. A row's content changes only when the row becomes done,
 		// and closeEvents leaves such a row alone.
-		closed, err := s.closeEvents(ctx, tx, pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID}), "superseded", c.NewID, by,
-			"inbox.correct", string(detail))
+		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
+		const finalState, auditAction = "superseded", "inbox.correct"
+		closed, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail))
 		if err != nil {
 			return err
 		}
@@ -139,12 +142,12 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 			return ErrNotOpen
 		}
 		msg := original.correctedBy(c)
-		if err := c.version(ctx, tx, msg); err != nil {
+		if err := c.setVersion(ctx, tx, msg); err != nil {
 			return err
 		}
 		// Another producer may have written an invalid version. The publisher refuses it below.
 		corrected.AggregateVersion, _ = strconv.ParseInt(msg.Metadata[event.AggregateVersionKey], 10, 64)
-		msg.SetContext(ctx)
+		msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
 		if err := publisher.Publish(corrected.Topic, msg); err != nil {
 			return err
 		}
@@ -159,8 +162,8 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 	return corrected, err
 }
 
-// correction reads the original and says what would change.
-func (s *Store) correction(ctx context.Context, c Correction) (DeadLetter, Corrected, error) {
+// planCorrection reads the original and says what would change.
+func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, Corrected, error) {
 	d, err := s.Show(ctx, c.Consumer, c.EventID)
 	if err != nil {
 		return DeadLetter{}, Corrected{}, err
@@ -175,8 +178,8 @@ func (s *Store) correction(ctx context.Context, c Correction) (DeadLetter, Corre
 	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
-// version sets the aggregate_version of msg if the caller gave Correction.Version.
-func (c Correction) version(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
+// setVersion sets the aggregate_version of msg, if the caller gave Correction.Version and the event has an aggregate.
+func (c Correction) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
 	aggregateType, id := msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey]
 	if c.Version == nil || aggregateType == "" || id == "" {
 		return nil

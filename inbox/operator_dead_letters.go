@@ -138,7 +138,7 @@ func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: list: %w", err)
 	}
-	query := s.filtered(listSQL, filter.State)
+	query := s.filtered(listSQL, filter.State) // with the filter's conditions written in
 	args := append(filter.arguments(), filter.After.UpdatedAt, filter.After.Consumer, filter.After.EventID, filter.Limit)
 	var page []DeadLetter
 	err := postgres.Each(ctx, s.db, query, args, func(scan postgres.Scan) error {
@@ -168,7 +168,7 @@ func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter,
 		err = ErrNotFound
 	}
 	if err == nil && headers != nil { // the row of an event that is done has neither headers nor payload
-		d.Payload = present(d.Payload, tombstone)
+		d.Payload = present(d.Payload, tombstone) // nil only for a tombstone, and not for an empty payload
 		d.Headers, err = decodeHeaders(headers)
 	}
 	if err != nil {
@@ -207,7 +207,7 @@ type exported struct {
 //
 // Export keeps one payload in memory at a time. Events that are replayed during the export may be missing.
 func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written int, err error) {
-	filter.Limit = 100
+	filter.Limit = 100 // the size of a page; the loop reads all pages
 	filter.setDefaults()
 	encoder := json.NewEncoder(w)
 	encoder.SetEscapeHTML(false)

@@ -82,7 +82,8 @@ func (s Selection) Validate() error {
 // of Events, and whether the filter applies.
 func (s Selection) arguments() []any {
 	consumers, eventIDs := refColumns(s.Events)
-	return append(s.Filter.arguments(), pq.Array(consumers), pq.Array(eventIDs), s.Events == nil)
+	filterApplies := s.Events == nil
+	return append(s.Filter.arguments(), pq.Array(consumers), pq.Array(eventIDs), filterApplies)
 }
 
 // Change is what an operation did, or would do, to one event.
@@ -106,6 +107,14 @@ var (
 	callingSQL string
 )
 
+// A discard passes these values to close.sql, which also serves corrections.
+const (
+	discardedState = "discarded"
+	noCorrection   = ""              // no other event takes the place of a discarded one
+	discardAction  = "inbox.discard" // the action of the audit row
+	noAuditDetail  = "{}"
+)
+
 // Discard closes dead, parked or blocked events, so they never take effect. Events that they blocked continue. The rows and their
 // content stay, so a later delivery is a duplicate. To give up a whole key, select StateWaiting: its blocked events are then closed
 // before the key is released, so none of them is attempted.
@@ -122,7 +131,7 @@ func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, err
 		return nil, fmt.Errorf("inbox: discard: %w", err)
 	}
 	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
-		return s.closeEvents(ctx, tx, consumers, eventIDs, "discarded", "", by, "inbox.discard", "{}")
+		return s.closeEvents(ctx, tx, consumers, eventIDs, discardedState, noCorrection, by, discardAction, noAuditDetail)
 	})
 	switch {
 	case err != nil && len(followers) > 0:
@@ -144,8 +153,9 @@ func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Ch
 	changes, err := s.change(ctx, op, by, anyOpen, func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
 		const onlyBlocked = true
 		return postgres.Collect(ctx, tx, (*changed).closeColumns, s.query(closeSQL),
-			consumers, eventIDs, "discarded", "", by.Actor, "inbox.discard", by.Reason, "{}", onlyBlocked)
+			consumers, eventIDs, discardedState, noCorrection, by.Actor, discardAction, by.Reason, noAuditDetail, onlyBlocked)
 	})
+	// The selection also has the parked events, which this statement has left alone. Discard's second transaction reports them.
 	return slices.DeleteFunc(changes, func(c Change) bool { return c.Err != nil }), err
 }
 

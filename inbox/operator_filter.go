@@ -100,15 +100,16 @@ func (f Filter) arguments() []any {
 	if f.Key != "" {
 		key = []byte(f.Key)
 	}
-	patterns := []string{}
+	patterns := []string{} // for LIKE; errortext.Like escapes a text, and turns each "…" into %
 	if f.Error != "" {
 		patterns = append(patterns, "%"+errortext.Like(f.Error)+"%")
 	}
 	if f.Pattern != "" {
 		patterns = append(patterns, errortext.Like(f.Pattern))
 	}
+	typeAndTenant := pq.Array([]string{f.EventType, f.Tenant})
 	return []any{
-		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, pq.Array([]string{f.EventType, f.Tenant}), key, pq.Array(patterns), f.Since, until,
+		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, typeAndTenant, key, pq.Array(patterns), f.Since, until,
 	}
 }
 
@@ -127,7 +128,8 @@ func (s *Store) filtered(template, state string) string {
 	for _, one := range selectedStates(state) {
 		literals = append(literals, pq.QuoteLiteral(one))
 	}
-	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", strings.Join(literals, ", ")).Replace(s.query(template))
+	states := strings.Join(literals, ", ")
+	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", states).Replace(s.query(template))
 }
 
 // ErrorCount counts the events of one Group that have the same last error.
@@ -161,7 +163,7 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 		group ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
 		text  string
 	)
-	tallies := map[ErrorCount]*errortext.Tally{}
+	tallies := map[ErrorCount]*errortext.Tally{} // a Tally merges texts that differ only in parts such as ids
 	columns := []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
 	err := postgres.Each(ctx, s.db, statement, args, func(scan postgres.Scan) error {
 		if err := scan(columns...); err != nil {

@@ -66,21 +66,21 @@ func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by 
 	if err := errors.Join(ValidateConsumer(consumer), by.Validate()); err != nil {
 		return err
 	}
-	statement, unchanged := resumeSQL, ErrNotPaused
+	statement, errAlready := resumeSQL, ErrNotPaused
 	if paused {
-		statement, unchanged = pauseSQL, ErrPaused
+		statement, errAlready = pauseSQL, ErrPaused
 	}
 	if dryRun {
 		all, err := s.Pauses(ctx)
 		isPaused := slices.ContainsFunc(all, func(p Pause) bool { return p.Consumer == consumer })
 		if err == nil && isPaused == paused {
-			return unchanged
+			return errAlready
 		}
 		return err
 	}
 	n, err := postgres.Affected(postgres.Exec(ctx, s.db, s.query(statement), consumer, by.Actor, by.Reason))
 	if err == nil && n == 0 {
-		return unchanged
+		return errAlready
 	}
 	return err
 }

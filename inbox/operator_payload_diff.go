@@ -81,14 +81,7 @@ func (d *PayloadDiff) compare(path string, before, after any) {
 	switch old := before.(type) {
 	case map[string]any:
 		if changed, ok := after.(map[string]any); ok {
-			names := map[string]bool{}
-			for name := range old {
-				names[name] = true
-			}
-			for name := range changed {
-				names[name] = true
-			}
-			for _, name := range slices.Sorted(maps.Keys(names)) {
+			for _, name := range fieldNames(old, changed) {
 				escaped := strings.NewReplacer("~", "~0", "/", "~1").Replace(name) // as JSON Pointer requires (RFC 6901)
 				d.compare(path+"/"+escaped, field(old, name), field(changed, name))
 			}
@@ -105,6 +98,18 @@ func (d *PayloadDiff) compare(path string, before, after any) {
 	if !reflect.DeepEqual(before, after) {
 		d.Differences = append(d.Differences, PayloadDifference{Path: path, Old: encoded(before), New: encoded(after)})
 	}
+}
+
+// fieldNames returns the names that occur in either object, sorted.
+func fieldNames(old, changed map[string]any) []string {
+	names := map[string]bool{}
+	for name := range old {
+		names[name] = true
+	}
+	for name := range changed {
+		names[name] = true
+	}
+	return slices.Sorted(maps.Keys(names))
 }
 
 func field(object map[string]any, name string) any {

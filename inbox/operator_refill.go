@@ -65,15 +65,15 @@ func (s *Store) Refill(ctx context.Context, e Event, place int64, hold time.Dura
 	return s.refillOne(ctx, e, place, hold, replaced{})
 }
 
-// refillOne refills one event through settle, which can also store an event that the database's encoding refuses. old says whether
-// an existing row of the event is replaced.
+// refillOne refills one event through settle, which can also store an event that the database's encoding refuses. old says which
+// existing row is replaced: that of a skipped or of a handled event. The zero value replaces none.
 func (s *Store) refillOne(ctx context.Context, e Event, place int64, hold time.Duration, old replaced) (Outcome, error) {
 	return s.settle(ctx, e, "refill", func(tx *sql.Tx, e Event) (Outcome, error) {
 		r := refilling{
 			Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []Event{e}, places: []int64{place},
 			hold: hold, holdKeyless: true, replaced: old,
 		}
-		err := shortTx.Apply(ctx, tx)
+		err := shortTx.Apply(ctx, tx) // settle's transaction has no time limits yet
 		if err == nil {
 			err = r.run(ctx, tx)
 		}
@@ -113,7 +113,8 @@ func (s *Store) RefillSkipped(ctx context.Context, consumer, topic string, event
 // changed.
 func (s *Store) ReleaseRefilled(ctx context.Context, consumer, topic string, key []byte) error {
 	e := Event{Delivery: event.Delivery{Key: key}}
-	if _, err := postgres.Exec(ctx, s.db, s.query(refillReleaseSQL), consumer, topic, postgres.Nullable(e.keyHash())); err != nil {
+	keyHash := postgres.Nullable(e.keyHash()) // null stands for all keys
+	if _, err := postgres.Exec(ctx, s.db, s.query(refillReleaseSQL), consumer, topic, keyHash); err != nil {
 		return fmt.Errorf("inbox: release: %w", err)
 	}
 	return nil

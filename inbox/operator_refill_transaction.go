@@ -98,7 +98,7 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 	if err != nil {
 		return err
 	}
-	if r.handled != nil {
+	if r.handled != nil { // delete the rows of the handled events, and keep only those events
 		if rows, err = r.reopen(ctx, tx, rows); err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (r *refilling) rows() ([]refillRow, error) {
 	rows := make([]refillRow, len(r.events))
 	for i, e := range r.events {
 		e.Consumer = r.consumer
-		e.handledAgain = r.handled != nil
+		e.handledAgain = r.handled != nil // the stored headers then tell the handler that this is a second run
 		headers, err := e.storedHeaders()
 		if err := errors.Join(err, e.Validate()); err != nil {
 			return nil, err
@@ -131,7 +131,8 @@ func (r *refilling) rows() ([]refillRow, error) {
 			ID: e.ID, Partition: at[1], Offset: at[2], Time: at[3], Hash: hash[:], Key: e.Delivery.Key, Payload: e.Payload, Headers: headers,
 			KeyHash: r.keyHashOf(e), Place: r.places[i],
 		}
-		// The placeholder key keeps events without a key in order. Only its hash is stored, so the handler still sees no key.
+		// To keep events without a key in order, the caller can give them the placeholder key NoKey. Only its hash is stored, so the
+		// handler still sees no key.
 		if string(e.Delivery.Key) == columns.NoKey {
 			rows[i].Key = nil
 		}
@@ -200,7 +201,8 @@ func (r *refilling) insert(ctx context.Context, tx *sql.Tx, rows []refillRow) er
 		}
 	}
 	r.stored = make(map[string]string, len(rows))
-	return postgres.Each(ctx, tx, r.query(statement), []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}, func(scan postgres.Scan) error {
+	args := []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}
+	return postgres.Each(ctx, tx, r.query(statement), args, func(scan postgres.Scan) error {
 		var id, state string
 		err := scan(&id, &state)
 		r.stored[id] = state
@@ -222,7 +224,7 @@ func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) erro
 	var ids pq.StringArray
 	var places pq.Int64Array
 	for _, row := range rows {
-		hadRow := r.stored[row.ID] == ""
+		hadRow := r.stored[row.ID] == "" // insert has noted only the events that it has added
 		if hadRow && row.KeyHash != nil {
 			ids, places = append(ids, row.ID), append(places, row.Place)
 		}

@@ -43,7 +43,8 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 	if !postgres.IsText(consumer) || !postgres.IsText(eventID) {
 		return fmt.Errorf("inbox: replay: %w", ErrNotFound)
 	}
-	replayed, err := s.replay(ctx, s.db, Ref{consumer, eventID}, by, "")
+	const noJob = ""
+	replayed, err := s.replay(ctx, s.db, Ref{consumer, eventID}, by, noJob)
 	if err != nil {
 		return fmt.Errorf("inbox: replay: %w", err)
 	}
@@ -62,7 +63,7 @@ func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) err
 // replayID names the job, and is empty without one.
 func (s *Store) replay(ctx context.Context, db postgres.Executor, r Ref, by By, replayID string) (replayed bool, err error) {
 	for {
-		var dead bool
+		var dead bool // the event was a dead letter when the statement began
 		err := postgres.QueryRow(ctx, db, s.query(replaySQL), r.Consumer, r.EventID, by.Actor, by.Reason, replayID).Scan(&dead, &replayed)
 		if err != nil {
 			return false, err
@@ -138,7 +139,8 @@ func (r ReplayRequest) Validate() error {
 
 // arguments returns $1 to $17 of replay_pick.sql. That file selects the events, and every preview appends its own query to it.
 func (r ReplayRequest) arguments() []any {
-	return append(r.Selection.arguments(), r.DedupWindow.Milliseconds(), r.MaxReplays, r.Override != "")
+	ignoreLimits := r.Override != ""
+	return append(r.Selection.arguments(), r.DedupWindow.Milliseconds(), r.MaxReplays, ignoreLimits)
 }
 
 // record returns the JSON form of the request that is stored with the replay.
@@ -215,6 +217,9 @@ type ReplayPart struct {
 	Count    int    `json:"count"`
 }
 
+// previewSQL returns a statement that selects the dead letters of a request, as the table picked, and then runs query on them.
+func (s *Store) previewSQL(query string) string { return s.filtered(replayPickSQL+query, StateDead) }
+
 // PlanReplay says what BeginReplay would do. Nothing is locked or written.
 func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPlan, error) {
 	request.setDefaults()
@@ -226,12 +231,12 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 	// Each of the two statements reads every selected event, so they run at the same time.
 	var counting errgroup.Group
 	counting.Go(func() (err error) {
-		plan.Errors, err = s.countErrors(ctx, s.filtered(replayPickSQL+replayErrorsSQL, StateDead), args)
+		plan.Errors, err = s.countErrors(ctx, s.previewSQL(replayErrorsSQL), args)
 		return err
 	})
 	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
 		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count}
-	}, s.filtered(replayPickSQL+replayPlanSQL, StateDead), args...)
+	}, s.previewSQL(replayPlanSQL), args...)
 	if err := cmp.Or(err, counting.Wait()); err != nil {
 		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
 	}
@@ -250,7 +255,7 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 	plan.Refused, err = postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
 		e.Result = "skipped"
 		return []any{&e.Consumer, &e.EventID, &e.Detail}
-	}, s.filtered(replayPickSQL+replayRefusedSQL, StateDead), args...)
+	}, s.previewSQL(replayRefusedSQL), args...)
 	if err != nil {
 		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
 	}
@@ -276,7 +281,7 @@ func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []
 	}
 	events, err = postgres.Collect(ctx, s.db, func(e *OvertakenEvent) []any {
 		return []any{&e.Consumer, &e.EventID, &e.AggregateType, &e.AggregateID, &e.Version, &e.DoneVersion, &total}
-	}, s.filtered(replayPickSQL+replayOvertakenSQL, StateDead), request.arguments()...)
+	}, s.previewSQL(replayOvertakenSQL), request.arguments()...)
 	if err != nil {
 		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
 	}
@@ -288,7 +293,7 @@ func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []
 func (s *Store) UnknownCalls(ctx context.Context, request ReplayRequest) (events int, err error) {
 	request.setDefaults()
 	if err = request.Validate(); err == nil {
-		err = postgres.QueryRow(ctx, s.db, s.filtered(replayPickSQL+replayCallsSQL, StateDead), request.arguments()...).Scan(&events)
+		err = postgres.QueryRow(ctx, s.db, s.previewSQL(replayCallsSQL), request.arguments()...).Scan(&events)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("inbox: unknown calls: %w", err)

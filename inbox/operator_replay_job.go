@@ -73,7 +73,7 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 	if err := errors.Join(request.Validate(), by.Validate()); err != nil {
 		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
 	}
-	record, err := request.record()
+	record, err := request.record() // the request as JSON, for the job's row
 	if err != nil {
 		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
 	}
@@ -83,8 +83,10 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 			request.PerSecond, request.MaxErrorRatio); err != nil {
 			return err
 		}
+		// The first part of the statement selects the dead letters, and the second stores them as the events of the job.
+		freeze := s.filtered(replayPickSQL+replayFreezeSQL, StateDead)
 		var picked, count int // the selected events, and those of them that are not refused
-		row := tx.QueryRowContext(ctx, s.filtered(replayPickSQL+replayFreezeSQL, StateDead), append(request.arguments(), id)...)
+		row := tx.QueryRowContext(ctx, freeze, append(request.arguments(), id)...)
 		if err := row.Scan(&picked, &count); err != nil {
 			return err
 		}

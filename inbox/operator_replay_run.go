@@ -61,7 +61,7 @@ type replayRun struct {
 	store  *Store
 	config ReplayerConfig
 	id     string
-	lease  *lease.Row
+	lease  *lease.Row // statements name its end, Until, to prove that this process still has it
 
 	// start reads these settings from the replay's row.
 	by         By
@@ -74,7 +74,7 @@ type replayRun struct {
 	lastRead     int64        // the next page of waiting events begins after this one
 	readAll      bool         // there is no further page
 	inFlight     map[int64]bool
-	delayed      []int64
+	delayed      []int64        // a queue: collect asks for the first ones, and moves them to the end
 	failing      map[int64]bool // the delayed events that count as failed until they have a result
 	done, failed int64          // the results since the replay began or was resumed
 
@@ -106,7 +106,7 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 			return running, "", ctx.Err()
 		case <-timer.C:
 		}
-		if err := r.lease.Keep(ctx); err != nil {
+		if err := r.lease.Keep(ctx); err != nil { // renews the lease when that is due
 			return running, "", err
 		}
 		if err := r.collect(ctx); err != nil {
@@ -116,19 +116,20 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 			return running, "", err
 		}
 		reason := r.tooManyFailed()
-		if reason == "" {
+		mustStop := reason != ""
+		if !mustStop {
 			if err := r.releaseSome(ctx); err != nil {
 				return running, "", err
 			}
 		}
 		switch {
 		case len(r.inFlight) > 0: // even a replay that must stop first waits for these results
-		case reason != "":
+		case mustStop:
 			return "stopped", reason, nil
 		case r.allReleased() && len(r.delayed) == 0:
 			return "done", "", nil
 		}
-		timer.Reset(r.sleepTime(reason != ""))
+		timer.Reset(r.sleepTime(mustStop))
 	}
 }
 
@@ -186,7 +187,7 @@ func (r *replayRun) collect(ctx context.Context) error {
 	}
 	finished := map[int64]bool{}
 	for _, e := range results {
-		delete(r.failing, e.n)
+		delete(r.failing, e.n) // the new result replaces the earlier one
 		switch e.what {
 		case "done":
 			r.done++
@@ -196,7 +197,8 @@ func (r *replayRun) collect(ctx context.Context) error {
 			r.failing[e.n] = true
 		}
 		finished[e.n] = e.what != "failing" && e.what != "waits"
-		if r.inFlight[e.n] && !finished[e.n] {
+		newlyDelayed := r.inFlight[e.n] && !finished[e.n]
+		if newlyDelayed {
 			r.delayed = append(r.delayed, e.n)
 		}
 		delete(r.inFlight, e.n)
@@ -245,7 +247,7 @@ func (r *replayRun) releaseSome(ctx context.Context) error {
 			return err
 		}
 		r.waiting = r.waiting[1:]
-		if !released {
+		if !released { // the event was skipped, which uses none of the rate
 			continue
 		}
 		if len(r.inFlight) == 0 { // the wait for results begins with this event
@@ -305,7 +307,8 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 	if !errors.Is(err, errNotSelected) {
 		return err == nil, err
 	}
-	var why string
+	// Record the skip. The statement returns no row if the lease is lost.
+	var why string // only the replay's row needs the reason
 	err = postgres.QueryRow(ctx, r.store.db, r.store.query(replaySkipSQL), r.id, item.n, r.lease.Until).Scan(&why)
 	if errors.Is(err, sql.ErrNoRows) {
 		err = ErrReplayHeld

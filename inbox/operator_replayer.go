@@ -154,6 +154,7 @@ func (r *Replayer) driveAndLog(ctx context.Context, id string) {
 // Drive returns ErrNotFound for an unknown id, and ErrReplayHeld while another process drives the replay. It returns
 // ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier. Package job stops and cancels.
 func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
+	// A replay may take hours, so it has no time limit. Attend ends it only if the database stops answering.
 	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
 }
 
@@ -190,8 +191,10 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 // drive takes the lease, drives the replay and gives the lease back.
 func (r *Replayer) drive(ctx context.Context, id string) error {
 	run := &replayRun{store: r.store, config: r.config, id: id}
+	// The lease is a time in the replay's row. A renewal returns ErrReplayHeld once the lease is lost.
 	run.lease = lease.OnRow(r.store.db, r.store.query(replayRenewSQL), r.config.Lease, ErrReplayHeld)
 	run.lease.ID = id
+	// Take the lease, and note its end. The statement returns no row if the replay is not free.
 	err := lease.Write(ctx, r.store.db, []any{&run.lease.Until}, r.store.query(replayClaimSQL), id, r.config.Lease.Milliseconds())
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
@@ -206,7 +209,8 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 	// Store the new state and give the lease back even if ctx has ended, so that another process can continue at once.
 	settling, cancel := postgres.Settling(ctx)
 	defer cancel()
-	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, r.store.query(replayEndSQL), id, run.lease.Until, state, reason))
+	endSQL := r.store.query(replayEndSQL)
+	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, endSQL, id, run.lease.Until, state, reason))
 	leaseLost := endErr == nil && n == 0
 	if leaseLost && err == nil {
 		endErr = ErrReplayHeld

@@ -61,12 +61,13 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
+	// A skipped event has the state done like any other, so its count needs a query of its own.
 	skips, err := roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{})
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
 	stats := Stats{Consumers: []ConsumerStats{}}
-	indexes := map[string]int{}
+	indexes := map[string]int{} // the place of each consumer in stats.Consumers
 	// consumer returns a consumer's entry in stats, and adds it if it is missing.
 	consumer := func(name string) *ConsumerStats {
 		if _, ok := indexes[name]; !ok {

@@ -33,7 +33,7 @@ func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx cont
 		deaths, key, err := s.bury(ctx, tx, e, d)
 		nothingToBury := errors.Is(err, sql.ErrNoRows)
 		switch {
-		case nothingToBury && e.Replayed: // the event has been finished or claimed again meanwhile
+		case nothingToBury && e.Replayed: // a Subscriber emitted the event, but it has been finished or claimed again meanwhile
 			return Duplicate, nil
 		case nothingToBury: // the event has a row from another delivery
 			_, err = s.recordDuplicate(ctx, tx, e)
@@ -56,9 +56,9 @@ func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx cont
 // bury writes the dead letter's row, and returns how often the event has died by now. It returns sql.ErrNoRows if another delivery
 // has dealt with the event. key is the key that the event has blocked until now, and is set only for a parked event.
 func (s *Store) bury(ctx context.Context, tx *sql.Tx, e Event, d Death) (deaths int, key recordKey, err error) {
-	args := append(settleArgs(e), e.attempts())
-	args = append(args, d.columns(e.ascii)...)
-	if e.Replayed { // the event has a parked row, which becomes dead
+	args := append(settleArgs(e), e.attempts()) // time limits, consumer, id and attempts
+	args = append(args, d.columns(e.ascii)...)  // the failure; in ASCII if the database's encoding has refused a character
+	if e.Replayed {                             // a Subscriber emitted the event, so it has a parked row, which becomes dead
 		key.consumer = e.Consumer
 		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, e.Claim)...).Scan(&deaths, &key.topic, &key.hash)
 		return deaths, key, err
@@ -68,10 +68,12 @@ func (s *Store) bury(ctx context.Context, tx *sql.Tx, e Event, d Death) (deaths 
 		return 0, recordKey{}, err
 	}
 	err = tx.QueryRowContext(ctx, s.query(burySQL), append(args, columns...)...).Scan(&deaths)
-	if errors.Is(err, sql.ErrNoRows) && e.Returned.Own {
+	hasRow := errors.Is(err, sql.ErrNoRows) // the statement returns nothing if it has inserted nothing
+	if hasRow && e.Returned.Own {
 		// This consumer's own dead letter was put back on its topic, and has failed again. With a null claim, the statement counts
 		// another death in the dead row. A dead letter blocks no key, so there is none to release.
-		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, nil)...).Scan(&deaths, new(string), new([]byte))
+		var unused recordKey
+		err = tx.QueryRowContext(ctx, s.query(buryAgainSQL), append(args, nil)...).Scan(&deaths, &unused.topic, &unused.hash)
 	}
 	return deaths, recordKey{}, err
 }

@@ -46,7 +46,8 @@ func (d Death) columns(ascii bool) []any {
 	if ascii {
 		stored = asciiText
 	}
-	return []any{stored(d.Class), stored(d.FirstError), stored(d.LastError), stored(d.Stack), Fingerprint(text(d.Class), text(d.LastError))}
+	fingerprint := Fingerprint(text(d.Class), text(d.LastError))
+	return []any{stored(d.Class), stored(d.FirstError), stored(d.LastError), stored(d.Stack), fingerprint}
 }
 
 // asciiText makes a string storable in every database encoding. It escapes each character beyond ASCII: é becomes \u00e9.
@@ -72,7 +73,7 @@ func text(s string) string {
 func Fingerprint(class, text string) string {
 	hash := sha256.New()
 	hash.Write([]byte(class))
-	hash.Write([]byte{0})
-	hash.Write([]byte(errortext.Shape(text)))
+	hash.Write([]byte{0})                     // separates class and text
+	hash.Write([]byte(errortext.Shape(text))) // the text without the parts that vary
 	return hex.EncodeToString(hash.Sum(nil)[:8])
 }

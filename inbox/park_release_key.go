@@ -26,7 +26,7 @@ var (
 )
 
 // lockKeySQL locks the row of a key, so no event of the key can be parked until this transaction ends. It waits for parking that has
-// begun. It also applies the settings that releaseSQL needs.
+// begun. {{by_index}} makes the planner use indexes for the rest of the transaction, which releaseSQL needs.
 const lockKeySQL = `select {{by_index}} from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
 
 const roleSQL = "select set_config('role', $1::text, true)"
@@ -43,14 +43,16 @@ type recordKey struct {
 // release makes the key's next event due, unless the key has a parked event. Call it late in a transaction, because its lock keeps
 // others from parking an event of the key.
 func (s *Store) release(ctx context.Context, tx *sql.Tx, key recordKey) error {
-	_, err := s.releaseNext(ctx, tx, key, false)
+	const noneParked = false // the statement has to check
+	_, err := s.releaseNext(ctx, tx, key, noneParked)
 	return err
 }
 
 // releaseFollower works like release, in the transaction that has finished the key's parked event. That transaction knows that the
 // key has no parked event, which saves a search through the key's events.
 func (s *Store) releaseFollower(ctx context.Context, tx *sql.Tx, key recordKey) error {
-	_, err := s.releaseNext(ctx, tx, key, true)
+	const noneParked = true
+	_, err := s.releaseNext(ctx, tx, key, noneParked)
 	return err
 }
 
@@ -78,7 +80,7 @@ func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, none
 	if locked == 0 || err != nil {
 		return false, err
 	}
-	var released, deleted bool
+	var released, deleted bool // a blocked event has become due; the key's row is gone
 	err = tx.QueryRowContext(ctx, s.query(releaseSQL), key.consumer, key.topic, key.hash, noneParked).Scan(&released, &deleted)
 	return released || deleted, err
 }
@@ -121,7 +123,8 @@ func (s *Store) sweepKey(ctx context.Context, key recordKey) (changed bool, err 
 		if _, err := tx.ExecContext(ctx, s.query(restoreKeySQL), limit, limit, key.consumer, key.topic, key.hash); err != nil {
 			return err
 		}
-		changed, err = s.releaseNext(ctx, tx, key, false)
+		const noneParked = false // an event may have been parked since the search
+		changed, err = s.releaseNext(ctx, tx, key, noneParked)
 		return err
 	})
 	return changed, err

@@ -32,9 +32,10 @@ var (
 )
 
 // attemptedSQL is the condition that a handler has already attempted the event of a claimed row. Such an event must not become a
-// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a death,
-// but not for an error of middleware on an event that had no route. The row of such an error has roster.NoHandler in its column
-// stack.
+// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a death.
+//
+// Middleware can also fail on an event that has no route, and then no handler has run. Such a row has roster.NoHandler in its column
+// stack, and the condition leaves it out.
 const attemptedSQL = "(i.error_class is not null or i.deaths > 0) and i.stack is distinct from '" + roster.NoHandler + "'"
 
 // The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.
@@ -55,19 +56,20 @@ func (d DeadLetter) Skipped() bool { return d.Skip != "" }
 // and uses no attempt or round. The outcomes and errors are those of Park.
 func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, error) {
 	return s.settle(ctx, e, "leave", func(tx *sql.Tx, e Event) (Outcome, error) {
-		if e.Replayed { // the event is parked already, so only its claim ends
+		if e.Replayed { // a Subscriber emitted the event, so it is parked already, and only its claim ends
 			args := append(settleArgs(e), e.Claim, eventType)
 			n, err := postgres.Affected(tx.ExecContext(ctx, s.query(leaveAgainSQL), args...))
 			switch {
 			case err != nil:
 				return 0, infrastructure("leave", err)
-			case n == 0:
+			case n == 0: // the event is not parked under e.Claim any more
 				return Duplicate, nil
 			}
 			return Parked, nil
 		}
 		// Park the event as if it had failed. leave.sql then removes the attempt from its row, and notes its type.
-		outcome, err := s.park(ctx, tx, e, Death{}, 0, Block)
+		const noDelay = 0
+		outcome, err := s.park(ctx, tx, e, Death{}, noDelay, Block)
 		if err != nil || outcome == Duplicate {
 			return outcome, err
 		}
@@ -129,7 +131,7 @@ func (s *Store) DismissSkipped(ctx context.Context, skips Skips, by By, dryRun b
 		}, s.db)
 	}
 	switch {
-	case err != nil:
+	case err != nil: // it is wrapped below
 	case !dryRun && skips.Expect != nil && *skips.Expect != events:
 		err = fmt.Errorf("%w: %d would be dismissed, not %d", ErrUnexpectedCount, events, *skips.Expect)
 	case events == 0:

@@ -23,7 +23,7 @@ var (
 const offsetsLoadSQL = `select kafka_partition, next_offset from {{schema}}.inbox_offset where consumer = $1::text and topic = $2::text and topic_id = $3::text`
 
 // LoadOffsets returns the consumer's offsets in the topic with this id, by partition. If the consumer has none for a topic of
-// this name, LoadOffsets first stores initial. With SaveOffsets it implements kafka.OffsetStore.
+// this name, LoadOffsets first stores the offsets in initial. With SaveOffsets it implements kafka.OffsetStore.
 //
 // The error matches errors.ErrUnsupported if the table inbox_offset is missing or the role may not use it.
 func (s *Store) LoadOffsets(ctx context.Context, consumer, topic, topicID string, initial map[int32]int64) (map[int32]int64, error) {

@@ -31,7 +31,8 @@ var beginClaimSQL = shortTx.In("select {{schema}}.clock(), concat({{settings}}, 
 func (s *Store) inClaimTx(ctx context.Context, work func(tx *sql.Tx, now time.Time) error) error {
 	return ownTx.Run(ctx, s.db, func(tx *sql.Tx) error {
 		var now time.Time
-		if err := tx.QueryRowContext(ctx, s.query(beginClaimSQL)).Scan(&now, new(string)); err != nil {
+		var unusedSettings string
+		if err := tx.QueryRowContext(ctx, s.query(beginClaimSQL)).Scan(&now, &unusedSettings); err != nil {
 			return err
 		}
 		return work(tx, now)

@@ -43,9 +43,10 @@ func (s *parkedSubscription) endClaim(c claimEnd) {
 	}
 }
 
-// retryClaimEnds tries again to store each of claimsToEnd, and stops at the first failure. That claim's row may still be locked by
-// a lost connection. So the wait is limited to a second, and the failed claim goes to the end of the list, where it delays no
-// other.
+// retryClaimEnds tries again to end the claims in claimsToEnd, whose first statement has failed. It stops at the first failure.
+//
+// That claim's row may still be locked by a lost connection. So the wait is limited to a second, and the failed claim goes to the
+// end of the list, where it delays no other.
 func (s *parkedSubscription) retryClaimEnds(ctx context.Context) error {
 	if len(s.claimsToEnd) == 0 {
 		return nil
@@ -68,6 +69,7 @@ func (s *parkedSubscription) retryClaimEnds(ctx context.Context) error {
 func (s *parkedSubscription) endLastClaims() {
 	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
 	defer cancel()
+	// Every error is worth another try, until ctx ends. Its parent s.statements outlives the shutdown for this purpose.
 	err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaimEnds(ctx) })
 	if err != nil {
 		for _, c := range s.claimsToEnd {
@@ -95,9 +97,9 @@ func (p delays) extend(id string, shortest time.Duration, now time.Time) time.Du
 	doubled := max(2*p[id].length, shortest)
 	length := min(doubled, maxDelay)
 	p[id] = nackDelay{length: length, until: now.Add(length)}
-	for id, delayed := range p {
+	for otherID, delayed := range p {
 		if now.Sub(delayed.until) > 2*maxDelay {
-			delete(p, id)
+			delete(p, otherID)
 		}
 	}
 	return length

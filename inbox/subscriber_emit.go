@@ -18,18 +18,19 @@ type answer struct {
 	acked, nacked bool
 	wait          time.Duration // after a nack, the event waits at least this long
 
-	// These fields are set only in the last answer of a turn.
+	// The worker sets these fields only in its last answer. A turn is the events of one key that it has delivered in a row.
 	follower *claimedRow // the key's next event, if it was claimed but will not be emitted
 	since    time.Time   // when the turn began, by the database's clock; no event that the turn has made due is due earlier
 }
 
-// emit sends a message and waits for the answer. After ctx ends, the handler has CloseTimeout before cutOff cancels its context.
-// If the handler does not answer within cutOffTimeout after that, the event stays claimed.
+// emit sends a message and waits for the answer. ctx ends at a shutdown. The handler then has CloseTimeout, before cutOff cancels
+// its context. If the handler does not answer within cutOffTimeout after that, the event stays claimed.
 func (s *parkedSubscription) emit(ctx context.Context, cutOff func(), event claimed) answer {
 	event.logged = logkeys.Consumed(s.config.Consumer, s.topic, event.id, event.msg.Metadata)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil { // emit nothing during a shutdown; the nack ends the claim
 		return answer{claimed: event, nacked: true}
 	}
+	// A record that was stored as raw bytes may be decodable now. It is then stored as an event, which a later claim emits.
 	if a, answered := s.decodeAgain(event); answered {
 		return a
 	}

@@ -47,7 +47,8 @@ func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for s.process != nil && backoff.Sleep(ctx, busyHeartbeat/2) == nil {
-			if len(s.working.list()) == 0 {
+			hasClaims := len(s.working.list()) > 0
+			if !hasClaims {
 				continue
 			}
 			// Refresh sends nothing if the last heartbeat is younger than busyHeartbeat. A failure is logged only for debugging, because
@@ -93,17 +94,20 @@ func (o *orphanSearch) shouldSearch(silence time.Time, interval time.Duration) b
 // findFirstOrphans checks at the subscription's start whether there are orphans, and plans a search if so. Polls cannot reveal them
 // all, because the row of a process that died long ago may be gone from inbox_process.
 func (s *parkedSubscription) findFirstOrphans(ctx context.Context) {
-	found, err := s.searchOrphans(ctx, false)
+	const endClaims = false // an outage may just have ended, so living processes may still look silent
+	found, err := s.searchOrphans(ctx, endClaims)
 	now := time.Now()
 	s.orphans = orphanSearch{polled: now, notBefore: now.Add(reportTime), wanted: len(found) > 0 || err != nil}
 }
 
 // endOrphans searches for orphans and ends them. It reports whether it has made an event due.
 func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
-	found, err := s.searchOrphans(ctx, true)
-	o, ended := &s.orphans, 0
+	const endClaims = true
+	found, err := s.searchOrphans(ctx, endClaims)
+	o := &s.orphans
+	ended := 0
 	if err == nil {
-		o.locked = nil
+		o.locked = nil // the loop below lists the rows that are locked now
 	} else if ctx.Err() == nil {
 		s.logger.Info("Cannot search for the claims of silent processes; trying again", watermill.LogFields{"topic": s.topic, "error": err.Error()})
 	}
@@ -115,7 +119,8 @@ func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 			ended++
 		}
 	}
-	o.wanted = err != nil || ended < len(found)
+	orphansLeft := ended < len(found)
+	o.wanted = err != nil || orphansLeft
 	if o.wanted {
 		o.notBefore = time.Now().Add(searchPause)
 	}
@@ -132,8 +137,8 @@ type orphan struct {
 	ended  bool // the search has ended the claim
 }
 
-// searchOrphans returns the claims of silent processes. With end, it also ends those that it may. A process that has not declared
-// itself in inbox_process does not search.
+// searchOrphans returns the claims of silent processes. With end, it also ends them, unless their rows are locked now or were
+// locked at the previous search. A process that has not declared itself in inbox_process does not search.
 func (s *parkedSubscription) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
 	if s.process == nil {
 		return nil, nil

@@ -13,13 +13,13 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-// keepClaim renews the claim of a parked event until stop is called. After stop, the claim has enough time left for an effect with
-// the given budget. keepClaim does nothing for an event that no Subscriber has emitted.
+// keepClaim renews the claim of a parked event until stop is called. budget is the time that the effect may take. After stop,
+// the claim has that time left, if it is long enough at all. keepClaim does nothing for an event that no Subscriber has emitted.
 //
 // It renews whenever half of the claim's spare time has passed. For example, a claim of 150 s has 120 s to spare beyond a budget of
 // 30 s. So it is renewed every 60 s, and at least 90 s always remain.
 func (s *Store) keepClaim(ctx context.Context, e *Event, budget time.Duration) (stop func()) {
-	m := markOf(ctx, *e)
+	m := markOf(ctx, *e) // the Subscriber's note on the claim: its length, and when it was last renewed
 	if m == nil {
 		return func() {}
 	}

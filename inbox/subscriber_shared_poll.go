@@ -62,7 +62,7 @@ type hint struct {
 	silence sql.NullTime // the latest heartbeat of a silent process; it changes when another process falls silent
 }
 
-// watch adds a source to the schema's poller, until forget is called.
+// watch adds a source to the schema's poller, until forget is called. p has the state that all Stores on one sql.DB share.
 func (p *pool) watch(schema string, s source) *poller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,10 +93,12 @@ func (p *poller) lastPoll(interval time.Duration) time.Time {
 // false if the query has failed, or has no row for the source.
 func (p *poller) ask(ctx context.Context, store *Store, s source, interval time.Duration) (h hint, known bool) {
 	current, sources := p.join(interval)
-	if sources != nil {
+	runsQuery := sources != nil // this subscription is the first to ask in this poll
+	if runsQuery {
 		// The error can be dropped. Without a hint, each subscription runs its own claim, which meets and reports the error.
 		current.hints, _ = store.hints(ctx, sources, current.full)
-		if current.full && current.hints != nil {
+		succeeded := current.hints != nil
+		if current.full && succeeded {
 			p.noteFull(time.Since(current.began))
 		}
 		close(current.done)
@@ -114,7 +116,8 @@ func (p *poller) noteFull(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	cost := min(took, p.fullTook) // one slow query proves nothing, because it may only have waited for a connection
-	p.nextFull = time.Now().Add(min(fullShare*cost, recently))
+	wait := min(fullShare*cost, recently)
+	p.nextFull = time.Now().Add(wait)
 	p.fullTook = took
 }
 
@@ -126,7 +129,9 @@ func (p *poller) join(interval time.Duration) (*pollQuery, []source) {
 	if begunForThisPoll {
 		return p.latest, nil
 	}
-	p.latest = &pollQuery{began: time.Now(), full: !time.Now().Before(p.nextFull), done: make(chan struct{})}
+	began := time.Now()
+	fullIsDue := !time.Now().Before(p.nextFull)
+	p.latest = &pollQuery{began: began, full: fullIsDue, done: make(chan struct{})}
 	return p.latest, slices.Clone(p.sources)
 }
 

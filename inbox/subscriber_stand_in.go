@@ -48,7 +48,8 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 		return true
 	}
 	lookedRecently := time.Since(s.looked) < lookPolls*s.config.PollInterval
-	if lookedRecently && !s.failing { // during an outage, only another look can notice its end
+	// s.failing means that the last look or claim has failed. Only another look can then notice the end of the outage.
+	if lookedRecently && !s.failing {
 		return state.StandsIn
 	}
 	s.looked = time.Now()

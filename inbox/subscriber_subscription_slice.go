@@ -42,19 +42,21 @@ type slicer struct {
 type sliceEnd struct {
 	records []transport.Record // with their outcomes; nil if the handler has not returned in time at a shutdown
 	since   time.Time          // when the slice was claimed, by the database's clock
-	parked  []string           // the id of each key's first event, as listed in parkedSubscription.working
+	parked  []string           // the id of each key's first event; other claims leave these out while the slice is open
 }
 
-// offerSlices claims slices and starts their handlers, until enough slices are open or no event is due. It returns the floor from
-// which the next slice must be claimed (see subscriber_claim.go).
+// offerSlices claims slices and starts their handlers, until enough slices are open or no event is due. It does nothing if the
+// consumer takes no slices. floor is the earliest due_at at which the claim of the next slice must begin.
+//
+// ctx ends at a shutdown. handling is the context of the messages, which outlives ctx, and cutOff cancels handling.
 func (s *parkedSubscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
-	for s.taker != nil && s.openSlices < transport.SlicesAtOnce && ctx.Err() == nil {
+	for s.takesSlices() && s.openSlices < transport.SlicesAtOnce && ctx.Err() == nil {
 		records, at, err := s.claimSlice(handling)
 		if err != nil {
 			return s.floor, err
 		}
 		if len(records) == 0 {
-			return at, nil
+			return at, nil // no event that was due before the claim is left for a slice
 		}
 		s.openSlices++
 		var parked []string
@@ -99,7 +101,7 @@ func (s *parkedSubscription) claimSlice(handling context.Context) (records []tra
 			queue++
 		}
 		d, _ := event.DeliveryFromContext(e.msg.Context())
-		d.Topic = s.topic
+		d.Topic = s.topic // an event without an offset and a time has no Delivery in its context
 		records = append(records, transport.Record{Message: e.msg, Delivery: d, Queue: queue, Row: &transport.Row{EventID: e.id, Claim: e.claim}})
 		return nil
 	}
@@ -142,7 +144,7 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	for _, id := range end.parked {
 		s.working.remove(id)
 	}
-	s.lowerFloor(end.since)
+	s.lowerFloor(end.since) // the next claim must see the events that this slice has made due
 	records := end.records
 	var ids pq.StringArray
 	var claims pq.Int64Array
@@ -174,8 +176,8 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	}
 }
 
-// retryFirstOfKeys is called if the claims of a slice could not be ended. It passes the first unhandled event of each key to
-// retryClaimEnds. That is enough, because the events behind it are blocked, and become due one by one.
+// retryFirstOfKeys is called if the claims of a slice could not be ended. It adds the first unhandled event of each key to
+// claimsToEnd, which each poll tries again. That is enough, because the events behind it are blocked, and become due one by one.
 //
 // The failed statement may have committed after all. The retry can then end the claim of the next slice on that event. That is as
 // safe as a claim that expires.

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/millrace-go/millrace/internal/consumer/pause"
 )
 
 const (
@@ -35,7 +33,7 @@ type replayMark struct {
 
 	// The worker sets these fields for the transaction.
 	followerClaim time.Duration // for how long to claim the follower; with 0, the transaction only makes it due
-	turnBegan     sql.NullTime  // by the database's clock; null for the first event of a turn
+	turnBegan     sql.NullTime  // when the turn's first event was claimed, by the database's clock; null for that event
 
 	// Through these fields, the transaction hands the follower to the worker.
 	mu        sync.Mutex
@@ -76,6 +74,8 @@ func (m *replayMark) end() (follower *claimedRow, committed bool) {
 
 // runTurn emits an event and then its followers, and returns the answer to the last message. claimedAt is when the first event was
 // claimed, by the database's clock.
+//
+// ctx ends at a shutdown. handling is the context of the messages, which outlives ctx, and cutOff cancels handling.
 func (s *parkedSubscription) runTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
@@ -90,11 +90,11 @@ func (s *parkedSubscription) runTurn(ctx, handling context.Context, cutOff func(
 		}
 		next, err := s.messageOf(handling, follower)
 		usable := err == nil && committed // the error can be dropped, because the follower's next claim meets and reports it
-		if !usable || pause.Of(s.store.db, s.store.schema).Has(s.config.Consumer) {
-			a.follower = follower // endTurn ends its claim
+		if !usable || s.consumerPaused() {
+			a.follower = follower // the subscription's loop ends its claim
 			return a
 		}
-		s.working.add(next.id)
+		s.working.add(next.id) // the subscription's claims leave out the event that this worker has
 		s.working.remove(e.id)
 		e = next
 	}
@@ -102,10 +102,11 @@ func (s *parkedSubscription) runTurn(ctx, handling context.Context, cutOff func(
 
 // mayClaimFollower reports whether a turn that began at the given time may continue after its nth event.
 func (s *parkedSubscription) mayClaimFollower(n int, began time.Time) bool {
-	if s.taker != nil { // the followers should come in a slice, which takes only events that were never claimed
+	if s.takesSlices() { // the followers should come in a slice, which takes only events that were never claimed
 		return false
 	}
 	hasTime := time.Since(began) < turnTime
-	delaysOthers := n >= turnEvents && s.crowded.Load()
+	othersWait := s.crowded.Load() // the subscription's loop sets it while more events may be due than there are workers
+	delaysOthers := n >= turnEvents && othersWait
 	return hasTime && !delaysOthers
 }

@@ -1,8 +1,8 @@
 package inbox
 
 // When a parked event succeeds, the fault that it has waited for is probably over. Other events that were parked with the same
-// error should then not wait for the rest of their pauses. To wake them is to lower their due_at. The consumer's core decides when
-// to do that, because only it knows the consumer's settings for parking. This file gives it the means.
+// error should then not wait for the rest of their pauses. To wake them is to lower their due_at. The consumer's core (package
+// internal/delivery) decides when to do that, because only it knows the settings for parking. This file gives it the function.
 
 import (
 	"context"

@@ -20,19 +20,20 @@ const unlimitedBorrow = 12
 
 // borrowWorkers borrows the topic's idle workers, as far as the pool has connections for them. Call returnWorkers afterwards.
 func (s *parkedSubscription) borrowWorkers() {
-	most, connections := math.MaxInt, postgres.PoolLimit(s.store.db)
+	most := math.MaxInt // how many more workers may be borrowed
+	connections := postgres.PoolLimit(s.store.db)
 	switch {
 	case s.permit.State().Applies: // only one event runs at a time
 		return
 	case s.workers == nil || s.workers.Waits:
 		// There is nothing to borrow, or the workers mostly wait for a call or for the rate limit. They hold no connection during that
 		// wait, so the size of the pool does not limit how many are borrowed.
-	case connections > 0:
-		// More workers than slots for retries would only wait. A pool of 30 has 28 slots, and 21 of them for retries. With 4 workers of
-		// its own, the subscription borrows up to 17.
+	case connections > 0: // the pool has a limit
+		// Parked events count as retries, which may use only a share of the pool. More workers than that would only wait. A pool of 30
+		// has 28 connections for handlers, and 21 of them for retries. With 4 workers of its own, the subscription borrows up to 17.
 		retrySlots := transport.Share(postgres.HandlerConnections(connections))
 		most = retrySlots - s.config.Parallelism - s.borrowed
-	case s.workers.Batch > 1:
+	case s.workers.Batch > 1: // the pool has no limit, and the consumer has Batch
 		// The topic has many workers, because they share connections. But each parked event needs its own, and this pool would open
 		// them all. So borrow one worker for each batch that the workers could fill.
 		batches := s.workers.Lendable() / s.workers.Batch
