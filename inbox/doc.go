@@ -58,7 +58,7 @@ package inbox
 //
 // # In which order to read the files
 //
-// The first three steps are enough to change how a duplicate is recognised, or how a failed event is stored.
+// The first three steps show how a single event is recognised as a duplicate, and how a failed event is stored.
 //
 //	1. event.go, store.go    The event that a Store is given, and the Store with its settings.
 //	2. once.go               One event takes effect once. once_transaction.go has the commit, once_failure.go has
