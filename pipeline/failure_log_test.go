@@ -136,6 +136,28 @@ func TestEachEventThatIsParkedAfterAPanicLogsOneStack(t *testing.T) {
 	require.Equal(t, events, s.stacks())
 }
 
+func TestAPanicThatBeginsInALaterRoundLogsOneStack(t *testing.T) {
+	t.Parallel()
+	const rounds = 5
+	park := middleware.Park{MaxRounds: rounds, MinDelay: time.Millisecond, MaxDelay: time.Millisecond}
+	s := newWatchedService(t, pipeline.Config{Park: park, ReplayInterval: 10 * time.Millisecond})
+	var calls atomic.Int32
+	noRetries := handlers.ConsumerConfig{Retry: &middleware.Retry{MaxRetries: middleware.NoRetries}}
+	require.NoError(t, s.Consume("books", noRetries, numbers.On(func(context.Context, *sql.Tx, int) error {
+		switch call := calls.Add(1); {
+		case call == 1:
+			return errors.New("HTTP 503")
+		case call < rounds:
+			panicInTeamsCode()
+		}
+		return nil
+	})))
+	testkit.Run(t, s)
+	s.publish(1)
+	s.awaitRows("done", 1)
+	require.Equal(t, 1, s.stacks())
+}
+
 func TestAFloodOfPanicsWhoseRetriesSucceedIsLimited(t *testing.T) {
 	t.Parallel()
 	const events = 3 * floodLimit
