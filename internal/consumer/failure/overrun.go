@@ -1,6 +1,7 @@
 package failure
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"time"
@@ -9,6 +10,10 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
+
+// ErrLateSuccess rolls back a handler that has returned nil after its HandlerTimeout.
+var ErrLateSuccess = fmt.Errorf("the handler returned nil after its context had ended (%w), so its transaction was rolled back: "+
+	"return the context's error, or raise HandlerTimeout", context.DeadlineExceeded)
 
 // Overrun is the error of an attempt that has failed after its HandlerTimeout.
 type Overrun struct {
