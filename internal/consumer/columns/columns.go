@@ -2,6 +2,7 @@
 package columns
 
 import (
+	"context"
 	"crypto/sha256"
 	"time"
 
@@ -10,9 +11,17 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// NoKey stands for the key of the events that have none, while a refill keeps them in order. Only its hash is stored, and only a refill
-// blocks it.
+// NoKey stands for the key of the events that have none, while they are kept in order. Only its hash is stored. A refill blocks it, and
+// so does an event that is parked under InOrder.
 const NoKey = "\x00no key"
+
+type inOrderKey struct{}
+
+// InOrder marks the context of a delivery whose topic is handled one event at a time. If its event has no key and is parked, it blocks NoKey.
+func InOrder(ctx context.Context) context.Context { return context.WithValue(ctx, inOrderKey{}, true) }
+
+// IsInOrder reports whether InOrder has marked ctx.
+func IsInOrder(ctx context.Context) bool { return ctx.Value(inOrderKey{}) != nil }
 
 // WaitKey returns the key that must be free before an event with this record key can run.
 func WaitKey(key []byte) []byte {
