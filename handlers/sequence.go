@@ -7,11 +7,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
 
 // ErrGap says that an event came before its predecessor. It is transient.
-var ErrGap = errors.New("versions are missing before this one")
+var ErrGap = sentinel.ErrGap
 
 //go:embed sql/lock_version.sql
 var lockVersionSQL string
@@ -113,8 +114,8 @@ type Gap struct {
 type GapPolicy int
 
 const (
-	// GapWait fails with ErrGap, so the event is retried and parked until the missing event arrives. If both events have the same
-	// record key, park with inbox.Skip. Under inbox.Block, each event would wait for the other.
+	// GapWait fails with ErrGap, so the event is retried and parked until the missing event arrives. By default, it does not block
+	// its key. If you set Park.For or MaxRounds, set inbox.Skip too. Under inbox.Block, two events of one key would wait for each other.
 	GapWait GapPolicy = iota
 	// GapFetch calls Sequence.Fetch to get the missing versions.
 	GapFetch

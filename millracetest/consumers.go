@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -39,6 +40,9 @@ type process struct {
 func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	k.t.Helper()
 	k.notePark(name, config)
+	if config.Park != nil || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
+		k.choseParking.Store(name, true)
+	}
 	config = withoutWaits(config)
 	config.NoCircuitBreaker = true
 	if config.RateLimit.Events > 0 && config.RateLimit.Validate() == nil {
