@@ -33,7 +33,7 @@ func tablesOf(contender string) migrations.Config {
 	if strings.HasSuffix(contender, oneShard) {
 		return migrations.Config{Shards: 1}
 	}
-	return migrations.Config{}
+	return migrations.Config{Shards: 64}
 }
 
 // buildMillrace builds the binary from Millrace's main module.

@@ -19,7 +19,7 @@ const (
 	// DefaultSchema is the PostgreSQL schema of the tables unless Config names another.
 	DefaultSchema = postgres.DefaultSchema
 	// DefaultShards is the number of shards a new outbox gets unless Config says otherwise.
-	DefaultShards = 64
+	DefaultShards = 1
 	// MaxShards is the highest number of shards.
 	MaxShards = 1024
 )

@@ -37,7 +37,7 @@ func MigratedDatabase(t testing.TB) (*sql.DB, string) {
 	return Open(t, Driver(t), dsn), dsn
 }
 
-var defaultTemplate, oneShardTemplate = templateWith(migrations.Config{}), templateWith(migrations.Config{Shards: 1})
+var defaultTemplate, oneShardTemplate = templateWith(migrations.Config{Shards: 64}), templateWith(migrations.Config{Shards: 1})
 
 // templateWith returns a function that returns the name of a template for migrated databases.
 func templateWith(config migrations.Config) func() (string, error) {

@@ -59,7 +59,7 @@ restart your relays and programs one at a time.`,
 			}
 			return a.migrate(cmd, dryRun, func(ctx context.Context, db *sql.DB, c config.Config) error {
 				if dryRun {
-					return shards.SayDefaultIfFirst(ctx, a.App, db, c.Schema)
+					return nil
 				}
 				return shards.Up(ctx, a.App, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
 			})
@@ -135,9 +135,6 @@ to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 			}
 			if err != nil {
 				return command.Usage(err)
-			}
-			if from == 0 {
-				shards.SayDefault(a.App)
 			}
 			_, err = io.WriteString(a.Stdout, script)
 			return err

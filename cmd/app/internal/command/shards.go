@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/migrations"
 )
 
@@ -17,7 +16,7 @@ type Shards int
 
 // Define adds the flag to a command.
 func (s *Shards) Define(cmd *cobra.Command) {
-	cmd.Flags().IntVar((*int)(s), "shards", 0, "shards of a new outbox, fixed from then on; 1 keeps the order of each partition (default 64)")
+	cmd.Flags().IntVar((*int)(s), "shards", 0, "shards of a new outbox, fixed from then on; more than one keep only the order of each key (default 1)")
 }
 
 // Check returns a usage error for an invalid number.
@@ -28,30 +27,8 @@ func (s Shards) Check() error {
 	return nil
 }
 
-// SayDefault explains the choice that a first migration makes, unless the user has made it.
-func (s Shards) SayDefault(a *App) {
-	if s == 0 {
-		a.Say("The outbox gets %d shards permanently, which keep only each key's order; --shards 1 keeps each partition's, with one working relay.",
-			migrations.DefaultShards)
-	}
-}
-
-// SayDefaultIfFirst calls SayDefault if the schema has no outbox yet.
-func (s Shards) SayDefaultIfFirst(ctx context.Context, a *App, db *sql.DB, schema string) error {
-	const firstSQL = `select not exists (select from pg_catalog.pg_tables where schemaname = $1::text and tablename = 'outbox')`
-	var first bool
-	err := postgres.QueryRow(ctx, db, firstSQL, schema).Scan(&first)
-	if first {
-		s.SayDefault(a)
-	}
-	return err
-}
-
 // Up is migrations.Up with this number of shards.
-func (s Shards) Up(ctx context.Context, a *App, db *sql.DB, config migrations.Config) error {
-	if err := s.SayDefaultIfFirst(ctx, a, db, config.Schema); err != nil {
-		return err
-	}
+func (s Shards) Up(ctx context.Context, _ *App, db *sql.DB, config migrations.Config) error {
 	config.Shards = int(s)
 	err := migrations.Up(ctx, db, config)
 	if errors.Is(err, migrations.ErrShardCount) {
