@@ -129,11 +129,7 @@ func (s *groupSubscription) setCommitted(number int32, committed int64) {
 // stats combines the brokers' end offsets with the state in memory.
 func (s *groupSubscription) stats(ctx context.Context) ([]PartitionStats, error) {
 	admin := kadm.NewClient(s.client)
-	list := admin.ListEndOffsets
-	if s.config.ReadCommitted {
-		list = admin.ListCommittedOffsets
-	}
-	listed, err := list(ctx, s.topic)
+	listed, err := admin.ListCommittedOffsets(ctx, s.topic)
 	if err != nil {
 		return nil, err
 	}

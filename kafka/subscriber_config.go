@@ -133,7 +133,7 @@ type SubscriberConfig struct {
 	// goroutines and must not block. Default: nil, the loss is only logged.
 	OnLost func(Lost)
 
-	// ReadCommitted skips the records of aborted transactions and waits for open transactions. Default: false.
+	// Deprecated: ReadCommitted has no effect. Each subscriber skips aborted records, and waits for open transactions.
 	ReadCommitted bool
 
 	// MetadataMaxAge is the longest time until an added topic or partition is read. Minimum: 10 ms. Default: 30 s.

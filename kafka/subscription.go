@@ -117,9 +117,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		kgo.MetadataMaxAge(config.MetadataMaxAge),
 		kgo.KeepControlRecords(), // a transaction marker has an offset, and commits must move past it
 	)
-	if config.ReadCommitted {
-		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-	}
+	options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if config.ConsumerGroup != "" {
 		options = append(options,
 			kgo.ConsumerGroup(config.ConsumerGroup),

@@ -51,7 +51,7 @@ func (p *Pipeline) listenersSubscriber() (message.Subscriber, error) {
 		return p.log.NewSubscriber(pgbroker.SubscriberConfig{SaveInterval: shared.CommitInterval, CloseTimeout: shared.CloseTimeout})
 	}
 	return kafka.NewSubscriber(kafka.SubscriberConfig{
-		Connection: shared.Connection, Unmarshaler: shared.Unmarshaler, ReadCommitted: shared.ReadCommitted,
+		Connection: shared.Connection, Unmarshaler: shared.Unmarshaler,
 		MetadataMaxAge: shared.MetadataMaxAge, CloseTimeout: shared.CloseTimeout, StartAt: time.Now(),
 	}, p.logger)
 }

@@ -143,7 +143,7 @@ var consumer = subject{
 		const whose = "This is the default of Millrace's subscriber; doctor cannot see your SubscriberConfig.%s, or another subscriber's setting"
 		return []Check{
 			ok("consumer.start", "oldest: a group without offsets skips nothing. "+whose, "Start"),
-			ok("consumer.isolation", "read_uncommitted: Millrace's publisher does not use Kafka's transactions. "+whose, "ReadCommitted"),
+			ok("consumer.isolation", "read_committed: Millrace's subscriber skips the records of aborted transactions"),
 			ok("consumer.session_timeout", "45s: a dead member keeps its partitions for up to this long. "+whose, "SessionTimeout"),
 		}, nil
 	},
