@@ -81,13 +81,18 @@ func (r Retry) Validate() error {
 // include retries after outages. Keep inbox.SubscriberConfig.ClaimTime above the result.
 func (r Retry) MaxTime(attempt time.Duration) time.Duration {
 	r = Retry(r.step())
-	total, pause := attempt, float64(r.InitialInterval)
-	for range max(r.MaxRetries, 0) {
-		total += attempt + time.Duration(min(pause, float64(r.MaxInterval))*(1+max(r.Jitter, 0)))
+	left, spread := max(r.MaxRetries, 0), 1+max(r.Jitter, 0)
+	total, pause := float64(attempt)*(float64(left)+1), float64(r.InitialInterval)
+	for ; left > 0 && r.Multiplier > 1 && pause < float64(r.MaxInterval); left-- { // only the growing pauses
+		total += pause * spread
 		pause *= r.Multiplier
 	}
-	return total
+	total += float64(left) * min(pause, float64(r.MaxInterval)) * spread
+	return time.Duration(min(total, float64(century)))
 }
+
+// century is the longest result of MaxTime, so that a caller can add a margin without an overflow.
+const century = 100 * 365 * 24 * time.Hour
 
 // Middleware is the router middleware. An invalid configuration fails every message, as an infrastructure error.
 func (r Retry) Middleware(h message.HandlerFunc) message.HandlerFunc {
