@@ -118,7 +118,7 @@ func TestReplayRunsOnlyWhatFailedAndAsItWas(t *testing.T) {
 		}
 		broken[topic] = &patient{consumer: s.name(fmt.Sprint("failing-", n))}
 		working := s.name(fmt.Sprint("working-", n))
-		require.NoError(t, p.Handle(broken[topic].consumer, topic, handlers.Raw(broken[topic].handle)))
+		require.NoError(t, handleWithoutPark(p, broken[topic].consumer, topic, handlers.Raw(broken[topic].handle)))
 		require.NoError(t, p.Handle(working, topic, apply(working)))
 	}
 	s.start(p)

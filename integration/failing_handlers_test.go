@@ -71,9 +71,9 @@ func TestAlwaysFailingHandlerIsTriedFourTimesThenDeadLetteredOnce(t *testing.T) 
 				return effect(msg.Context(), consumer, msg)
 			}
 			if own {
-				require.NoError(t, p.Handle(consumer, s.topic, handler, counting(&inside)))
+				require.NoError(t, handleWithoutPark(p, consumer, s.topic, handler, counting(&inside)))
 			} else {
-				require.NoError(t, p.Handle(consumer, s.topic, handler))
+				require.NoError(t, handleWithoutPark(p, consumer, s.topic, handler))
 			}
 			s.start(p)
 			bad := event.New("bad", []byte("{}"), event.WithID("bad"))
@@ -118,7 +118,8 @@ func TestPanicsEndAsDeadLettersWithAStack(t *testing.T) {
 		"Goexit":  runtime.Goexit,
 	}
 	var attempts counter
-	s.consume(consumer, s.topic, func(msg *message.Message) error {
+	p := s.pipeline(pipeline.Config{ConsumeOnly: true})
+	require.NoError(t, handleWithoutPark(p, consumer, s.topic, func(msg *message.Message) error {
 		attempts.add(msg.UUID)
 		if err := effect(msg.Context(), consumer, msg); err != nil {
 			return err
@@ -127,7 +128,8 @@ func TestPanicsEndAsDeadLettersWithAStack(t *testing.T) {
 			end()
 		}
 		return nil
-	})
+	}))
+	s.start(p)
 	var records []*kgo.Record
 	for id := range endings {
 		records = append(records, copyOf(event.New("bad", nil, event.WithID(id), event.PartitionKey(id)), s.topic, 0))
@@ -159,7 +161,7 @@ func TestHostileErrorTextHoldsUpNoDeadLetter(t *testing.T) {
 	s.createTopic(s.topic+".dlq", 1)
 	text := strings.Repeat("goroutine 1\x00\xff\xfe\n\t", 2<<20/16)
 	p := s.pipeline(pipeline.Config{})
-	require.NoError(t, p.Handle(consumer, s.topic, func(msg *message.Message) error {
+	require.NoError(t, handleWithoutPark(p, consumer, s.topic, func(msg *message.Message) error {
 		if msg.UUID == "big" {
 			return errors.New(text)
 		}
@@ -229,7 +231,7 @@ func TestTheSameEventDiesOncePerConsumer(t *testing.T) {
 	first, second := &patient{consumer: s.name("first")}, &patient{consumer: s.name("second")}
 	p := s.pipeline(pipeline.Config{Retry: noRetries})
 	for _, h := range []*patient{first, second} {
-		require.NoError(t, p.Handle(h.consumer, s.topic, handlers.Raw(h.handle)))
+		require.NoError(t, handleWithoutPark(p, h.consumer, s.topic, handlers.Raw(h.handle)))
 	}
 	s.start(p)
 	s.publish(s.topic, event.New("order.paid", nil, event.WithID("E")))

@@ -94,7 +94,7 @@ func TestOnlyTheFailedEventOfASliceBecomesADeadLetter(t *testing.T) {
 			s.send(0, history(10, 1, events/10)...)
 			var mended atomic.Bool
 			var calls atomic.Int32
-			s.consumeRoutes(pipeline.Config{Retry: middleware.Retry{MaxRetries: 2}}, consumer, handlers.ConsumerConfig{},
+			s.consumeRoutes(pipeline.Config{Retry: middleware.Retry{MaxRetries: 2}}, consumer, handlers.ConsumerConfig{Park: &middleware.Park{}},
 				s.slicer(consumer, changedType, func(ctx context.Context, tx *sql.Tx, items []changeItem) error {
 					if item, ok := itemWithID(items, poison); ok && !mended.Load() {
 						calls.Add(1)

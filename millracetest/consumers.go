@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -39,10 +38,7 @@ type process struct {
 // delivers one event at a time, whatever Batch and Parallelism say.
 func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...handlers.Route) error {
 	k.t.Helper()
-	k.notePark(name, config)
-	if config.Park != nil || slices.ContainsFunc(routes, func(r handlers.Route) bool { return delivery.DeclarationOf(r).Calls }) {
-		k.choseParking.Store(name, true)
-	}
+	k.parking[name] = parking{park: config.Park, routes: routes}
 	config = withoutWaits(config)
 	config.NoCircuitBreaker = true
 	if config.RateLimit.Events > 0 && config.RateLimit.Validate() == nil {
@@ -85,13 +81,6 @@ func (k *Kit) Handle(consumer, topic string, handler message.NoPublishHandlerFun
 
 // Router returns the router, for HandleWithEvents. Add to it before the first Drain or Advance. The kit runs and closes it.
 func (k *Kit) Router() *router.Router { return k.first }
-
-// notePark lets the test's end find the consumer's panics, which Park.For keeps from becoming dead letters.
-func (k *Kit) notePark(consumer string, config handlers.ConsumerConfig) {
-	if config.Park != nil && config.Park.For > 0 {
-		k.parkingForLong.Store(consumer, true)
-	}
-}
 
 // withoutWaits removes the settings of a consumer that have no meaning in a test.
 func withoutWaits(config handlers.ConsumerConfig) handlers.ConsumerConfig {

@@ -27,7 +27,7 @@ func TestAConsumerAddedLateReadsFromTheBeginningWithItsOwnSettings(t *testing.T)
 			return errors.New("no such order")
 		})
 	}
-	require.NoError(t, kit.Consume("early", handlers.ConsumerConfig{}, failing(&early)))
+	require.NoError(t, kit.Consume("early", handlers.ConsumerConfig{Park: &middleware.Park{}}, failing(&early)))
 	kit.Deliver("orders", paid("4711"))
 	require.NoError(t, kit.Consume("late", handlers.ConsumerConfig{
 		Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Hour, MaxInterval: time.Hour},

@@ -32,7 +32,7 @@ func TestRollBackFirstDoublesOnlyWritesOutsideTheTransaction(t *testing.T) {
 func TestAHandlerOfSlicesGetsEachEventAndNamesTheFailedOne(t *testing.T) {
 	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables})
-	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{},
+	require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{Park: &middleware.Park{}},
 		orderPaid.OnSlice(func(ctx context.Context, tx *sql.Tx, items []handlers.Item[OrderPaid]) error {
 			for _, item := range items {
 				if err := bill(ctx, tx, item.Value); err != nil || item.Value.Order == "unknown" {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
@@ -53,13 +54,16 @@ func TestOneOrderIsOneTraceAcrossAKilledRelayARetryADeadLetterAndItsReplay(t *te
 	p := newPipeline(t, db, pipeline.Config{
 		Tracer: c.tracer, ConsumeOnly: true, DeadLetterTopic: dead, ReplayInterval: 20 * time.Millisecond, Retry: middleware.Retry{MaxRetries: 1},
 	})
-	require.NoError(t, p.HandleWithEvents(billing, orders, invoices, func(msg *message.Message) ([]*message.Message, error) {
+	bill := func(msg *message.Message) error {
 		ctx, effect := c.own.Start(msg.Context(), "INSERT invoice")
 		defer effect.End()
 		tx, _ := event.TxFromContext(ctx)
-		_, err := tx.ExecContext(ctx, "insert into invoice values ($1)", string(msg.Payload))
-		return []*message.Message{event.New("invoice.written", msg.Payload, event.WithID("invoice"))}, err
-	}))
+		if _, err := tx.ExecContext(ctx, "insert into invoice values ($1)", string(msg.Payload)); err != nil {
+			return err
+		}
+		return p.Outbox().Publish(invoices, event.InTx(msg.Context(), event.New("invoice.written", msg.Payload, event.WithID("invoice")), tx))
+	}
+	require.NoError(t, p.Consume(billing, handlers.ConsumerConfig{Park: &middleware.Park{}}, handlers.Route{Topic: orders, Handler: bill}))
 	require.NoError(t, p.Handle(mail, invoices, func(msg *message.Message) error {
 		tx, _ := event.TxFromContext(msg.Context())
 		_, err := tx.ExecContext(msg.Context(), "select $1::int", string(msg.Payload))

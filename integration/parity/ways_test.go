@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -93,7 +94,7 @@ func (r *run) onRouter() testkit.Component {
 	r.outbox = rt.Outbox()
 	rt.Router().AddMiddleware(r.outerMiddleware()...)
 
-	config := handlers.ConsumerConfig{Middleware: r.innerMiddleware(), DebeziumRouter: r.debezium}
+	config := handlers.ConsumerConfig{Park: &r.park, Middleware: r.innerMiddleware(), DebeziumRouter: r.debezium} // Park instead of the day
 	switch r.way {
 	case on:
 		err = rt.Consume(r.name, config, r.declared().On(r.handleOne))
@@ -103,10 +104,9 @@ func (r *run) onRouter() testkit.Component {
 	case onSlice:
 		err = rt.Consume(r.name, config, r.declared().OnSlice(r.handleSlice))
 	case viaCall:
-		config.Park = &r.park // instead of the day
 		err = rt.Consume(r.name, config, r.callRoute())
 	default:
-		err = r.withoutRoutes(rt)
+		err = r.withoutRoutes(rt, config)
 	}
 	require.NoError(r.t, err)
 	return rt
@@ -123,13 +123,22 @@ func (r *run) callRoute() handlers.Route {
 	})
 }
 
-func (r *run) withoutRoutes(rt *router.Router) error {
+func (r *run) withoutRoutes(rt *router.Router, config handlers.ConsumerConfig) error {
 	handler := handlers.JSON(r.handleOne)
+	if r.givesUpWithoutRounds() { // Handle always parks, but a route without a type can have an empty Park
+		return rt.Consume(r.name, config, handlers.Route{Topic: r.topic, Handler: handler})
+	}
 	if !r.returns {
 		return rt.Handle(r.name, r.topic, handler, r.innerMiddleware()...)
 	}
 	withEvents := func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) }
 	return rt.HandleWithEvents(r.name, r.topic, r.followUpTopic(), withEvents, r.innerMiddleware()...)
+}
+
+// givesUpWithoutRounds reports whether the scenario expects a dead letter where the default would be to park.
+func (r *run) givesUpWithoutRounds() bool {
+	curable := regexp.MustCompile(`dead (\w+=\d+ )*(transient|panic|timeout)`)
+	return r.park.MaxRounds == 0 && slices.ContainsFunc(r.want, func(l line) bool { return curable.MatchString(l.of(r.way)) })
 }
 
 // byHand builds the chain that package middleware documents, around the route of On.
