@@ -94,7 +94,7 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
-		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence",
+		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence", "outbox_kafka",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
@@ -189,6 +189,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_lane", "INSERT", "shard topic frontier_snapshot frontier_position held reason last_error failures"),
 		on("outbox_lane", "UPDATE", "frontier_snapshot frontier_position held reason last_error failures since"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"),
+		on("outbox_kafka", "SELECT"), on("outbox_kafka", "INSERT UPDATE", "partitioner assumed cluster_id"),
 		on("outbox_pause", "SELECT"), on("outbox_control", "SELECT"), on("schema_version", "SELECT"),
 		on("require_broker(text)", "EXECUTE"), on(appendLog, "EXECUTE"), on("inbox_lag", "SELECT"), on("outbox_log", "SELECT"), // if PostgreSQL is the broker
 		// Under Debezium it reads the receipts from the topics, and those of lost events from their repair.
@@ -250,6 +251,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_pause", "SELECT DELETE"), on("outbox_pause", "INSERT", "topic aggregate_type aggregate_id reason actor"),
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),
+		on("outbox_kafka", "SELECT"), on("outbox_kafka", "INSERT UPDATE", "cluster_id"),
 		// The publish command remembers a file that had refused lines.
 		on("publish_run", "SELECT INSERT DELETE"), on("publish_run", "UPDATE", "head witness complete"), on("publish_number", "SELECT INSERT DELETE"),
 		// A correction is a new event.
@@ -348,6 +350,7 @@ var rights = map[Purpose][]Right{
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_parked", "SELECT"),
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("retention_consumer", "SELECT"), // a repair sends, as a relay does
+		on("outbox_kafka", "SELECT"),
 		on("retention_consumer", "INSERT", "consumer topic witness"), on("retention_consumer", "DELETE"), // outside readers
 		on("retention_consumer", "UPDATE", "returned witness forgotten_at"),
 		on("inbox_consumer", "SELECT"), on("retention_topic", "SELECT"),
