@@ -231,7 +231,7 @@ type step struct {
 	guard.Step
 }
 
-// startSteps returns the messages to store. With a Tracer they are copies, because publishing never changes a message.
+// startSteps returns the messages to store. With a Tracer they are copies, because the Tracer adds metadata.
 func (w *writer) startSteps(topic string, messages []*message.Message) (copies []*message.Message, steps []step) {
 	if w.config.Tracer == nil {
 		return messages, nil

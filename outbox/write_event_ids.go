@@ -18,8 +18,8 @@ import (
 // WithEventIDs returns a publisher that gives each message an event_id and passes it to publisher, which writes to the outbox. Use
 // it if your messages share a UUID or have none, as Watermill allows. Without it, the UUID is the event_id and must be unique.
 //
-// A message without an event_id gets a new UUIDv7 as its event_id. In a handler, the consumer's DeriveEventIDs applies to this id, as
-// to an id of event.New. A message that has an event_id keeps it, with one exception for copied metadata.
+// A message without an event_id gets a new UUIDv7 as its event_id. In a handler, it gets a stable id instead, like a
+// message of event.New. A message that has an event_id keeps it, with one exception for copied metadata.
 //
 // A handler may copy the incoming metadata into new messages, for example to split an event. WithEventIDs replaces the copied event_id
 // if the handler runs in Millrace's transaction and gives its context to the new messages. In any other handler, delete event_id from
@@ -31,7 +31,7 @@ import (
 // With WithEventIDs, publishing the same message twice makes two events, and consumers handle both. So if a client may repeat a
 // request, set the event_id yourself. For Watermill's Requeuer, use a pipeline's Publisher instead.
 //
-// The messages are not changed. Watermill's forwarder.NewPublisher may wrap this publisher, or be wrapped by it. Close closes
+// Your messages do not get these ids. Watermill's forwarder.NewPublisher may wrap this publisher, or be wrapped by it. Close closes
 // publisher.
 func WithEventIDs(publisher message.Publisher) message.Publisher {
 	return &identifyingPublisher{publisher}
@@ -50,6 +50,7 @@ func (p *identifyingPublisher) Publish(topic string, messages ...*message.Messag
 			return fmt.Errorf("outbox: publish: %w", event.Permanent(err))
 		}
 	}
+	defer followup.HandBack(messages, identified)
 	return p.Publisher.Publish(topic, identified...)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -42,6 +43,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if err != nil {
 		return err
 	}
+	defer followup.HandBack(messages, bound)
 	return p.outbox.Publish(topic, bound...)
 }
 
@@ -51,6 +53,7 @@ func (p *Publisher) PublishNew(topic string, messages ...*message.Message) ([]ou
 	if err != nil {
 		return nil, err
 	}
+	defer followup.HandBack(messages, bound)
 	return p.outbox.PublishNew(topic, bound...)
 }
 
@@ -68,7 +71,7 @@ func (p *Publisher) bind(messages []*message.Message) ([]*message.Message, error
 	bound := make([]*message.Message, len(messages))
 	for i, msg := range messages {
 		if msg != nil { // the outbox reports a nil message
-			bound[i] = InTx(msg.Context(), &message.Message{UUID: msg.UUID, Metadata: msg.Metadata, Payload: msg.Payload}, p.tx)
+			bound[i] = InTx(msg.Context(), msg.Copy(), p.tx)
 		}
 	}
 	return bound, nil

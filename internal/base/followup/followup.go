@@ -25,7 +25,7 @@ func Begin(tx *sql.Tx, complete func(topic string, msg *message.Message)) {
 // End reverses Begin.
 func End(tx *sql.Tx) { completers.Delete(tx) }
 
-// Complete returns the messages to write in tx. Between Begin and End they are copies, because publishing never changes a message.
+// Complete returns the messages to write in tx. Between Begin and End they are copies, and the caller's messages get only their new ids.
 func Complete(tx *sql.Tx, topic string, messages []*message.Message) []*message.Message {
 	found, _ := completers.Load(tx)
 	complete, ok := found.(func(string, *message.Message))
@@ -39,5 +39,6 @@ func Complete(tx *sql.Tx, topic string, messages []*message.Message) []*message.
 			complete(topic, copies[i])
 		}
 	}
+	HandBack(messages, copies)
 	return copies
 }

@@ -4,10 +4,14 @@ import (
 	"encoding/hex"
 	"unsafe"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 )
 
-const idLength = 36
+const (
+	idLength = 36
+	idKey    = "event_id" // event.IDKey; that package imports this one
+)
 
 // NewID generates a UUIDv7 for event.New, and returns it twice: as the two halves of one string. That is how Generated recognises it.
 // The value cannot tell, because a user may choose a UUIDv7 too. A mark in the metadata would be stored, and one in the context would
@@ -28,3 +32,21 @@ func Generated(messageUUID, eventID string) bool {
 	return len(eventID) == idLength && messageUUID == eventID &&
 		uintptr(unsafe.Pointer(unsafe.StringData(messageUUID)))+idLength == uintptr(unsafe.Pointer(unsafe.StringData(eventID))) //nolint:gosec // only compared
 }
+
+// SetGenerated makes id the message's UUID and event_id, in the form that Generated recognises.
+func SetGenerated(msg *message.Message, id string) {
+	both := id + id
+	msg.UUID, msg.Metadata[idKey] = both[:len(id)], both[len(id):]
+}
+
+// HandBack gives each message the id that its copy has got in place of a generated one. Each publisher that passes on copies calls it
+// afterwards, so that a handler finds the stored id in its own message.
+func HandBack(messages, copies []*message.Message) {
+	for i, msg := range messages {
+		if msg != nil && copies[i].UUID != msg.UUID && hasGenerated(msg) && hasGenerated(copies[i]) {
+			SetGenerated(msg, copies[i].UUID)
+		}
+	}
+}
+
+func hasGenerated(msg *message.Message) bool { return Generated(msg.UUID, msg.Metadata[idKey]) }

@@ -95,8 +95,8 @@ func (p *Publisher) write(topic string, copies []*message.Message) error {
 // identify decides the draft's event_id. A valid id that the caller has chosen stays. An id that only came along with another event's
 // metadata is replaced, because each Publish is a new event.
 //
-// In a handler's transaction, the draft is a follow-up of the handled event. It then inherits metadata from that event, and with
-// DeriveEventIDs, its random id is replaced by a derived one.
+// In a handler's transaction, the draft is a follow-up of the handled event. It then inherits metadata from that event, and its
+// random id is replaced by a derived one.
 func (p *Publisher) identify(topic string, d *draft) {
 	ctx, msg := d.Context(), d.Message
 	mark, _ := followup.MarkOf(ctx, d.id())

@@ -1,0 +1,55 @@
+package pipeline_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pgxtx"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+func oneKey(string, *message.Message) (string, error) { return "key", nil }
+
+func TestAfterPublishAFollowUpHasItsStoredID(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	s := newSenderOn(t, testkit.Open(t, "pgx", dsn), pipeline.Config{Broker: pipeline.Postgres})
+	_, err := middleware.Dedup{DB: s.db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		ctx := msg.Context()
+		tx, _ := event.TxFromContext(ctx)
+		native, err := pgxtx.FromContext(ctx)
+		require.NoError(t, err)
+		bound, err := outbox.NewPublisher(tx, outbox.PublisherConfig{}, nil)
+		boundToPGX, errOfPGX := pgxtx.NewPublisher(native, outbox.PublisherConfig{}, nil)
+		require.NoError(t, errors.Join(err, errOfPGX))
+		for name, publisher := range map[string]message.Publisher{
+			"Outbox": s.Outbox(), "Publisher": s.Publisher(), "NewPublisher": bound, "pgxtx.NewPublisher": boundToPGX,
+			"WithTx and WithKeys": outbox.WithTx(outbox.WithKeys(s.Publisher(), oneKey), tx),
+			"pgxtx.WithTx":        pgxtx.WithTx(s.Publisher(), native),
+			"WithEventIDs":        outbox.WithEventIDs(s.Outbox()),
+		} {
+			followUp := event.InTx(ctx, event.New(name, nil), tx)
+			generated := followUp.UUID
+			require.NoError(t, publisher.Publish("invoices", followUp), name)
+			var stored string
+			require.NoError(t, tx.QueryRowContext(ctx, "select event_id from millrace.outbox where event_type = $1", name).Scan(&stored))
+			assert.NotEqual(t, generated, stored, name)
+			assert.Equal(t, []string{stored, stored}, []string{followUp.UUID, followUp.Metadata[event.IDKey]}, name)
+		}
+
+		// With an event_id, a second Publish of this message would be dropped as a duplicate.
+		withoutID := plain(ctx, "twice")
+		s.publish("plain", withoutID)
+		assert.True(t, withoutID.Equals(plain(ctx, "twice")))
+		return nil, nil
+	})(event.New("order.paid", nil))
+	require.NoError(t, err)
+}
