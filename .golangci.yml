@@ -60,10 +60,6 @@ linters:
       - path: _test\.go$
         linters: [revive]
         text: file-length-limit
-      # Deprecated calls keep working, so tests keep calling them.
-      - path: _test\.go$
-        linters: [staticcheck]
-        text: 'SA1019: \S*\.(InTx|Run|ByType) is deprecated'
       # Test services and the tools of this repository start programs and write logs and caches that are no secrets.
       - path: ^internal/
         linters: [gosec]

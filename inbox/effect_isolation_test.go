@@ -20,7 +20,8 @@ func TestEffectsRunAtTheChosenLevel(t *testing.T) {
 			" set default_transaction_isolation = 'repeatable read'")
 		r.pool.SetMaxIdleConns(0) // so each transaction has to prepare its statements, and begins twice
 		for chosen, want := range map[inbox.Isolation]string{
-			"": "read committed", inbox.Serializable: "serializable", inbox.RepeatableRead: "repeatable read", inbox.DatabaseDefault: "repeatable read",
+			"": "repeatable read", inbox.ReadCommitted: "read committed", inbox.Serializable: "serializable",
+			inbox.RepeatableRead: "repeatable read", inbox.DatabaseDefault: "repeatable read",
 		} {
 			for _, size := range []int{1, 2} {
 				testkit.Exec(t, r.db, "truncate millrace.inbox")

@@ -137,7 +137,7 @@ func TestAParkedEventWhoseEffectChangesTheRoleLetsTheNextOneGo(t *testing.T) {
 	})
 }
 
-func TestTheIsolationLevelIsNotTheServersDefault(t *testing.T) {
+func TestOnlyAnEffectRunsAtTheServersDefaultLevel(t *testing.T) {
 	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		migrated, dsn := testkit.MigratedDatabase(t)
@@ -148,17 +148,17 @@ func TestTheIsolationLevelIsNotTheServersDefault(t *testing.T) {
 		require.Equal(t, "serializable", level)
 		store, err := inbox.NewStore(db, inbox.Config{})
 		require.NoError(t, err)
-		isReadCommitted := func(ctx context.Context, tx *sql.Tx) error {
-			err := tx.QueryRowContext(ctx, "select current_setting('transaction_isolation')").Scan(&level)
-			require.Equal(t, "read committed", level)
-			return err
+		readLevel := func(ctx context.Context, tx *sql.Tx) error {
+			return tx.QueryRowContext(ctx, "select current_setting('transaction_isolation')").Scan(&level)
 		}
-		_, err = store.Once(t.Context(), paid("e-1"), inbox.Limits{}, isReadCommitted)
+		_, err = store.Once(t.Context(), paid("e-1"), inbox.Limits{}, readLevel)
 		require.NoError(t, err)
+		require.Equal(t, "serializable", level)
 		_, err = store.Bury(t.Context(), paid("e-2"), inbox.Death{}, func(ctx context.Context, tx *sql.Tx, _ int) error {
-			return isReadCommitted(ctx, tx)
+			return readLevel(ctx, tx)
 		})
 		require.NoError(t, err)
+		require.Equal(t, "read committed", level)
 	})
 }
 

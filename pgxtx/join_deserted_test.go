@@ -100,9 +100,6 @@ func TestAJoinedCallThatBeginsAfterTheReturnFailsAlone(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	for name, pair := range s.pairs() {
-		if strings.HasPrefix(name, "setting") { // InTx and Run then begin a transaction of their own
-			continue
-		}
 		outer, join := pair[0], pair[1]
 		require.NoError(t, outer(t.Context(), func(ctx context.Context) error {
 			var kept context.Context

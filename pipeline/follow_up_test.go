@@ -3,6 +3,7 @@ package pipeline_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/assert"
@@ -52,4 +53,22 @@ func TestAfterPublishAFollowUpHasItsStoredID(t *testing.T) {
 		return nil, nil
 	})(event.New("order.paid", nil))
 	require.NoError(t, err)
+}
+
+func TestHandleNeedsNoSettingForTheDatabasesLevelAndTheTenant(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	s := newSenderOn(t, testkit.Open(t, "pgx", dsn+"&default_transaction_isolation=serializable"), pipeline.Config{Broker: pipeline.Postgres})
+	require.NoError(t, s.Handle("billing", "orders", func(msg *message.Message) error {
+		var level []byte
+		tx, _ := event.TxFromContext(msg.Context())
+		if err := tx.QueryRow("show transaction_isolation").Scan(&level); err != nil {
+			return err
+		}
+		return s.Outbox().Publish("invoices", event.InTx(msg.Context(), event.New("invoice.made", level), tx))
+	}))
+	s.publish("orders", event.New("order.paid", nil, event.Tenant("acme")))
+	testkit.Run(t, s)
+	testkit.Eventually(t, func() bool { return len(s.column("topic")) == 2 }, patience, 20*time.Millisecond)
+	require.Equal(t, "acme serializable", s.column("concat(tenant, ' ', encode(payload, 'escape'))")[1])
 }

@@ -65,7 +65,7 @@ func TestADecoratorInsideWithTxSeesTheMessageAsItWas(t *testing.T) {
 		msg := event.New("order.placed", []byte("{}"))
 		tx := beginWith(t, way, p, replacing{p.Publisher(), func(seen *message.Message) *message.Message {
 			require.True(t, msg.Equals(seen), "a decorator would sign a mark, or send it to another broker")
-			require.True(t, followup.Generated(seen.UUID, seen.Metadata[event.IDKey]), "DeriveEventIDs would take the id for a chosen one")
+			require.True(t, followup.Generated(seen.UUID, seen.Metadata[event.IDKey]), "a consumer would take the id for a chosen one")
 			return seen.CopyWithContext()
 		}})
 		require.NoError(t, tx.Publish("orders", msg))

@@ -370,12 +370,15 @@ func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 	require.NoError(t, migrations.Up(t.Context(), other, migrations.Config{}))
 	testkit.Exec(t, other, "create table effect (n int); grant insert on effect to public")
 	b.work(dsn, 10)
+	store, err := inbox.NewStore(other, inbox.Config{})
+	require.NoError(t, err)
+	b.config.OffsetStore = &countingStore{Store: store} // a pipeline makes only the inbox's own store refuse
 	b.work(otherDSN, 5)
 	b.awaitEffects(other, "{[10,15)} 5")
 	require.Contains(t, b.errors(), foreignLine)
 	require.Empty(t, b.skips(other), "nothing explains the first ten")
 
-	b.config.RefuseForeignOffsets = true
+	b.config.OffsetStore = nil
 	b.send(5)
 	p, _ := b.start(dsn)
 	b.await(func() bool { stats := b.stats(p); return len(stats) == 1 && stats[0].Foreign && stats[0].Lag == 5 })
@@ -435,7 +438,6 @@ func TestARefusalNamesTheResetForADatabaseThatWasCreatedAgain(t *testing.T) {
 	again, againDSN := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), again, migrations.Config{}))
 	testkit.Exec(t, again, "create table effect (n int); grant insert on effect to public")
-	b.config.RefuseForeignOffsets = true
 	b.start(againDSN)
 	b.await(func() bool { return strings.Contains(b.errors(), "the topic is not read") })
 	refusal := b.log.Captured()[watermill.ErrorLogLevel][0].Err

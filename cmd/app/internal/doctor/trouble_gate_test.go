@@ -84,9 +84,6 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 		"commit is not waited for": {
 			func(p *patient) { p.set("synchronous_commit", "off") }, only("postgres.synchronous_commit", doctor.Warning), "on for this role",
 		},
-		"isolation is stricter": {
-			func(p *patient) { p.set("default_transaction_isolation", "serializable") }, only("postgres.isolation", doctor.Warning), "consumer's Isolation",
-		},
 		"statements are cut short": {
 			func(p *patient) { p.set("statement_timeout", "'2s'") }, only("postgres.statement_timeout", doctor.Warning), "2s",
 		},
