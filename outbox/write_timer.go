@@ -39,7 +39,9 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 	if err != nil {
 		return fmt.Errorf("outbox: schedule: %w", err)
 	}
+	own := msg
 	msg = msg.CopyWithContext()
+	defer followup.HandBack([]*message.Message{own}, []*message.Message{msg})
 	if msg.Metadata[event.AggregateTypeKey] != "" {
 		if version := msg.Metadata[event.AggregateVersionKey]; version != "" && !unnumbered(msg) {
 			return fmt.Errorf("outbox: schedule: %w", invalidTimer("the event has %s %s: leave it out, because a timer takes its version when it fires",

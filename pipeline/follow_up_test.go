@@ -46,6 +46,10 @@ func TestAfterPublishAFollowUpHasItsStoredID(t *testing.T) {
 			assert.Equal(t, []string{stored, stored}, []string{followUp.UUID, followUp.Metadata[event.IDKey]}, name)
 		}
 
+		timer := event.InTx(ctx, event.New("reminder", nil), tx)
+		require.NoError(t, s.Outbox().Schedule("invoices", "key", time.Now().Add(time.Hour), timer))
+		assert.Equal(t, testkit.Scan[string](t, tx, "select event_id from millrace.outbox_timer"), timer.UUID)
+
 		// With an event_id, a second Publish of this message would be dropped as a duplicate.
 		withoutID := plain(ctx, "twice")
 		s.publish("plain", withoutID)

@@ -366,19 +366,28 @@ func TestMovingPartitionsAndALateSaveRaiseNoAlarm(t *testing.T) {
 
 func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 	b, db, dsn := newBooks(t, 1)
-	other, otherDSN := testkit.Database(t)
+	other, _ := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), other, migrations.Config{}))
-	testkit.Exec(t, other, "create table effect (n int); grant insert on effect to public")
 	b.work(dsn, 10)
 	store, err := inbox.NewStore(other, inbox.Config{})
 	require.NoError(t, err)
-	b.config.OffsetStore = &countingStore{Store: store} // a pipeline makes only the inbox's own store refuse
-	b.work(otherDSN, 5)
-	b.awaitEffects(other, "{[10,15)} 5")
+	bare := b.config // a subscriber outside a pipeline only logs
+	bare.Connection.Brokers, bare.ConsumerGroup, bare.OffsetStore = testkit.Kafka(t), b.consumer, store
+	subscriber, err := kafka.NewSubscriber(bare, b.log)
+	require.NoError(t, err)
+	messages, err := subscriber.Subscribe(t.Context(), b.topic)
+	require.NoError(t, err)
+	b.send(5)
+	for n := 10; n < 15; n++ {
+		msg := testkit.Receive(t, messages)
+		require.Equal(t, strconv.Itoa(n), string(msg.Payload))
+		msg.Ack()
+	}
+	b.awaitCommitted()
+	require.NoError(t, subscriber.Close())
 	require.Contains(t, b.errors(), foreignLine)
 	require.Empty(t, b.skips(other), "nothing explains the first ten")
 
-	b.config.OffsetStore = nil
 	b.send(5)
 	p, _ := b.start(dsn)
 	b.await(func() bool { stats := b.stats(p); return len(stats) == 1 && stats[0].Foreign && stats[0].Lag == 5 })
