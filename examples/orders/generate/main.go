@@ -1,5 +1,5 @@
 // Command generate writes the example files beside the package: operations.jsonl, for "millrace demo --from", and
-// events.jsonl, for "millrace publish --from". It writes the same files every time.
+// events.jsonl, for "millrace publish --import NAME --from". It writes the same files every time.
 //
 //	go run ./examples/orders/generate examples/orders
 package main

@@ -137,7 +137,7 @@ func firstSteps(f *Flow) (Concern, []FirstStep) {
 	}
 	return c, []FirstStep{
 		{f.LiveRelays > 0, "Start a relay: your program with its pipeline, or", "millrace " + f.noRelay().Command},
-		{false, "Write an event: from your program, or to a topic that exists with", `echo '{"payload": {"hello": "world"}}' | millrace publish --topic TOPIC`},
+		{false, "Write an event: from your program, or to a topic that exists with", `echo '{"payload": {"hello": "world"}}' | millrace publish --topic TOPIC --import hello`},
 		{false, "Handle it in a consumer. To see a whole shop at work, run", "millrace demo --console"},
 	}
 }

@@ -16,18 +16,16 @@ import (
 func TestInputOfCommands(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	publish := func(t *testing.T, code int, content string, flags ...string) (report published, said string) {
-		args := []string{"publish", "--topic", "t", "--batch", "1", "--json", "--from", savedFile(t, content)}
-		done := operate(t, dsn)(code, append(args, flags...)...)
+	publish := func(t *testing.T, code int, content string) (report published, said string) {
+		args := []string{"publish", "--topic", "t", "--import", "march", "--batch", "1", "--json", "--from", savedFile(t, content)}
+		done := operate(t, dsn)(code, args...)
 		done.document(t, &report)
 		return report, done.stderr
 	}
 	t.Run("a mended file adds only what is missing", func(t *testing.T) {
 		publish(t, 4, "page 1\n"+`{"event_type":"a","payload":{"m":1,"n":2}}`)
 		const longer = `{"payload": {"n": 2, "m": 1}, "event_type": "a"}` + "\n" + `{"payload": 3}`
-		_, said := publish(t, 6, longer)
-		require.Regexp(t, "(?s)--mended.*--new-file", said)
-		report, _ := publish(t, 0, longer, "--mended")
+		report, _ := publish(t, 0, longer)
 		require.Equal(t, published{Read: 2, Written: 1, Duplicates: 1}, report)
 	})
 	t.Run("an array is read", func(t *testing.T) {

@@ -19,12 +19,11 @@ import (
 )
 
 type publishFlags struct {
-	topic   string
-	from    string
-	batch   int
-	dryRun  bool
-	newFile bool
-	mended  bool
+	topic  string
+	from   string
+	name   string
+	batch  int
+	dryRun bool
 }
 
 func newPublish(a *app) *cobra.Command {
@@ -47,24 +46,25 @@ For other bytes, use payload_base64. The setting kafka.max_message_bytes limits 
 It also reads the output of "consume" and "dlq export". These events keep their
 ids, so a consumer that has one skips it. To retry one, use "dlq replay".
 
-A missing event_id is derived from the topic, the content and the event's number
-in the file. The same file therefore writes nothing twice, even after a crash.
+Events without an event_id need a name for the import, such as --import
+credits-march. Their ids are derived from the topic, that name, the content,
+and how often that content came before. Under the same name, a file writes
+nothing twice, even after a crash or after you add, delete or sort lines.
+Under another name, all its events are new.
 Ids compare byte for byte: case and spaces matter.
 
 A bad line is refused with its number, and nothing of its batch is written.
 Later batches continue. The exit code is then 4, or 1 if nothing was written.
 Repair or delete the line and publish the whole file again: only the missing
-events are written. If other lines changed too, the command may stop with exit
-code 6 and ask for --mended or --new-file.`,
+events are written.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error { return a.publish(cmd, f) }),
 	}
 	cmd.Flags().StringVar(&f.topic, "topic", "", "destination topic (required)")
 	cmd.Flags().StringVar(&f.from, "from", "-", "file to read, - = standard input")
+	cmd.Flags().StringVar(&f.name, "import", "", "name of this import, which events without an event_id need")
 	cmd.Flags().IntVar(&f.batch, "batch", 100, "events a transaction")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "do everything, then roll every transaction back")
-	cmd.Flags().BoolVar(&f.newFile, "new-file", false, "the file is not a repaired version of an earlier file, although it looks like one")
-	cmd.Flags().BoolVar(&f.mended, "mended", false, "the file is a version of an earlier file, although more than its refused lines changed")
 	command.OutputFlags(cmd)
 	command.DatabaseFlags(cmd)
 	command.StateFlags(cmd)
@@ -88,9 +88,6 @@ func (a *app) publish(cmd *cobra.Command, f publishFlags) error {
 	if f.batch < 1 || f.batch > maxPublishBatch {
 		return command.Usage(fmt.Errorf("--batch %d is not between 1 and %d", f.batch, maxPublishBatch))
 	}
-	if f.mended && f.newFile {
-		return command.Usage(errors.New("--mended and --new-file contradict each other: remove one"))
-	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(publishMemory)
 	}
@@ -102,8 +99,8 @@ func (a *app) publish(cmd *cobra.Command, f publishFlags) error {
 	n := command.Need{Postgres: true, Tables: true}
 	return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 		return a.reportPublished(publish.File(ctx, db, file, publish.Config{
-			Schema: c.Schema, Topic: f.topic, Batch: f.batch, MaxRecordBytes: c.Kafka.MaxMessageBytes,
-			DryRun: f.dryRun, NewFile: f.newFile, Mended: f.mended, Say: a.Say,
+			Schema: c.Schema, Topic: f.topic, Import: f.name, Batch: f.batch, MaxRecordBytes: c.Kafka.MaxMessageBytes,
+			DryRun: f.dryRun, Say: a.Say,
 		}))
 	})
 }
@@ -124,17 +121,26 @@ func (a *app) reportPublished(r publish.Report, publishErr error) error {
 	if more := r.Refusals() - publish.MaxSaid; more > 0 {
 		a.Say("... and %d more refused lines; --json lists %d", more, len(r.Refused))
 	}
+	if r.Unnamed > 0 {
+		a.Say("%d of the duplicates equal events that version 0.13.0 or older has published, without --import. "+
+			"If you are finishing that import, nothing is wrong. If they are new events, give them an event_id and publish them again.", r.Unnamed)
+	}
 	switch {
-	case errors.Is(publishErr, publish.ErrUnsure):
-		return fmt.Errorf("%w: %w", command.ErrConflict, publishErr)
+	case errors.Is(publishErr, publish.ErrNoName):
+		return command.Usage(fmt.Errorf("%w: add --import NAME. Use the same name to repeat or finish an import, and another name for new events", publishErr))
 	case publishErr != nil:
 		return fmt.Errorf("%w (run the same again: nothing is written twice)", publishErr)
 	case r.Read == 0:
 		a.Say("The input has no events, so nothing was written.")
 	case r.DryRun:
 		a.Say("This was a dry run, so nothing was written.")
+	case r.Duplicates == r.Read && r.Unnamed == 0:
+		a.Say("The outbox has all these events already, so nothing was written. New events need another event_id or --import.")
 	}
-	if r.Refusals() == 0 {
+	switch {
+	case r.Refusals() == 0 && r.Unnamed > 0:
+		return fmt.Errorf("%w: check the %d events that were left out", command.ErrConflict, r.Unnamed)
+	case r.Refusals() == 0:
 		return nil
 	}
 	err = fmt.Errorf("%d of %d lines refused: fix them and publish the whole file again", r.Refusals(), r.Read)

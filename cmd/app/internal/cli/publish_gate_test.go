@@ -28,7 +28,7 @@ func TestPublishKilledAtAnyMomentWritesEachEventOnce(t *testing.T) {
 		fmt.Fprintf(&content, "{\"event_type\":\"x\",\"payload\":{\"n\":%d}}\n", n)
 	}
 	file := savedFile(t, content.String())
-	publish := []string{"publish", "--topic", "orders", "--from", file, "--batch", "20", "--json"}
+	publish := []string{"publish", "--topic", "orders", "--import", "march", "--from", file, "--batch", "20", "--json"}
 	environment := []string{"MILLRACE_DATABASE_URL=" + dsn}
 	rows := func() int {
 		return testkit.Scan[int](t, db, "select count(*) from millrace.outbox")
@@ -115,7 +115,7 @@ func TestPublishReadsWhatConsumeWrote(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(consumed), 0o600))
 
 	for range 2 {
-		require.Contains(t, operate(t, dsn)(4, "publish", "--topic", "copy", "--from", file, "--batch", "1").stderr, "line 6: key is not text")
+		require.Contains(t, operate(t, dsn)(4, "publish", "--topic", "copy", "--import", "march", "--from", file, "--batch", "1").stderr, "line 6: key is not text")
 		require.Equal(t, `e-1 7 'k' '{ "n": 1 }' v|NULL '{no JSON'|'' NULL|NULL 'null'|NULL ''`, testkit.Scan[string](t, db, stored))
 	}
 

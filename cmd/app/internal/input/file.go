@@ -8,27 +8,17 @@ package input
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
-	"time"
-)
-
-// A pipe cannot be read twice and may never end, so its preview is bounded.
-const (
-	previewBytes = 32 << 20
-	previewTime  = 5 * time.Second
 )
 
 // File is a file or a pipe whose reads end with the context of Open.
 type File struct {
-	regular *io.SectionReader // nil for a pipe
-	chunks  chan chunk
-	ahead   chunk // received, but not read yet
-	done    <-chan struct{}
-	stop    func()
+	chunks chan chunk
+	ahead  chunk // received, but not read yet
+	done   <-chan struct{}
+	stop   func()
 }
 
 type chunk struct {
@@ -52,11 +42,6 @@ func Open(ctx context.Context, name string, stdin io.Reader) (*File, error) {
 		info, err := file.Stat()
 		if err == nil && info.IsDir() {
 			err = fmt.Errorf("%s is a directory: name a file in it", name)
-		}
-		if err == nil && info.Mode().IsRegular() {
-			var start int64
-			start, err = file.Seek(0, io.SeekCurrent)
-			f.regular = io.NewSectionReader(file, start, math.MaxInt64-start)
 		}
 		if err != nil {
 			f.Close()
@@ -114,29 +99,6 @@ func (f *File) Read(p []byte) (int, error) {
 	n := copy(p, f.ahead.data)
 	f.ahead.data = f.ahead.data[n:]
 	return n, nil
-}
-
-// Preview returns the content without consuming it, and whether that is all of it. Call it before Read. Of a pipe, it returns
-// up to 32 MiB that arrive within 5 seconds of the first byte.
-func (f *File) Preview() (content io.Reader, whole bool) {
-	if f.regular != nil {
-		return f.regular, true
-	}
-	var late <-chan time.Time
-	for f.ahead.err == nil && len(f.ahead.data) < previewBytes {
-		select {
-		case c := <-f.chunks:
-			f.ahead = chunk{append(f.ahead.data, c.data...), c.err}
-		case <-late:
-			return bytes.NewReader(f.ahead.data), false
-		case <-f.done:
-			f.ahead = chunk{err: context.Canceled}
-		}
-		if late == nil {
-			late = time.After(previewTime)
-		}
-	}
-	return bytes.NewReader(f.ahead.data), errors.Is(f.ahead.err, io.EOF)
 }
 
 // Close releases the file. It leaves stdin open.

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -85,7 +86,7 @@ func TestACorrectionOfBinaryDataKeepsItsBytes(t *testing.T) {
 	require.Equal(t, file, payload)
 }
 
-func TestASilentPipeBlocksNeitherAPreviewNorAnInterrupt(t *testing.T) {
+func TestASilentPipeDoesNotBlockAnInterrupt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent, w := io.Pipe()
 		defer w.Close()
@@ -94,9 +95,7 @@ func TestASilentPipeBlocksNeitherAPreviewNorAnInterrupt(t *testing.T) {
 		file, err := input.Open(ctx, "-", io.MultiReader(strings.NewReader("first"), silent))
 		require.NoError(t, err)
 		defer file.Close()
-		_, whole := file.Preview()
-		require.False(t, whole)
-		interrupt()
+		time.AfterFunc(time.Second, interrupt)
 		content, err := io.ReadAll(file)
 		require.ErrorIs(t, err, context.Canceled)
 		require.Equal(t, "first", string(content))

@@ -22,14 +22,14 @@ import (
 
 var namespace = uuid.MustParse("5d3c0f44-6f3e-5c1e-9a39-2f7d4f5f3a10")
 
-// contentID is the id of an event that has none in its file. The number keeps equal events apart.
-func contentID(topic string, content digest, number uint32) string {
-	return uuid.NewSHA1(namespace, fmt.Appendf(nil, "%s\x00%d\x00%x", topic, number, content)).String()
+// derivedID is the id of an event that has none in its file. repeat is how many equal events came before it.
+func derivedID(topic, importName string, content digest, repeat uint32) string {
+	return uuid.NewSHA1(namespace, fmt.Appendf(nil, "%s\x00%s\x00%x\x00%d", topic, importName, content, repeat)).String()
 }
 
-// lineID is the id that the first release derives, from the line's number and bytes. It is looked up, but never written.
-func lineID(topic string, text []byte, line uint32) string {
-	return uuid.NewSHA1(namespace, fmt.Appendf(nil, "%s\x00%d\x00%s", topic, line, text)).String()
+// unnamedID is the id that versions up to 0.13.0 derive. It is looked up, but never written.
+func unnamedID(topic string, content digest, number uint32) string {
+	return uuid.NewSHA1(namespace, fmt.Appendf(nil, "%s\x00%d\x00%x", topic, number, content)).String()
 }
 
 // digest identifies content. It ignores spacing, key order, escapes and the spelling of numbers.

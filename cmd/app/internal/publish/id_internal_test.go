@@ -14,8 +14,8 @@ func TestDerivedIDsNeverChange(t *testing.T) {
 	line := []byte(`{"event_type":"a","payload":{"b":[1.50,"\u00fc",null],"a":true}}`)
 	e, err := parse(input.Record{Text: line}, 1000)
 	require.NoError(t, err)
-	require.Equal(t, "802697c1-f1ca-5f69-95e4-894b7c4df907", contentID("orders", e.digest, 1))
-	require.Equal(t, "691b5825-0045-570e-a22b-e3de1b6e1e2a", lineID("orders", line, 1))
+	require.Equal(t, "802697c1-f1ca-5f69-95e4-894b7c4df907", unnamedID("orders", e.digest, 1))
+	require.Equal(t, "58989628-4bc1-561d-8bef-722aba307d30", derivedID("orders", "march", e.digest, 1))
 }
 
 func TestPayloadsAreEqualOnlyIfTheyMeanTheSame(t *testing.T) {

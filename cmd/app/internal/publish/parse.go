@@ -20,13 +20,16 @@ import (
 
 // fileEvent is an event as its file has it.
 type fileEvent struct {
-	sighting
-	text   []byte
-	msg    *message.Message
-	digest digest
+	line    int
+	place   uint32 // among the records of the file, from 1
+	derived bool   // the file gives no event_id
+	repeat  uint32 // how many equal events without an event_id came before
+	msg     *message.Message
+	digest  digest
 }
 
-func (e *fileEvent) setID(id string) { event.WithID(id)(e.msg) }
+// content is the start of the digest. Two contents that share it are counted together, and still get different ids.
+func (e *fileEvent) content() uint64 { return binary.BigEndian.Uint64(e.digest[:]) }
 
 // metadataFields are the fields of a line that become metadata of the same name.
 var metadataFields = []string{
@@ -38,7 +41,7 @@ const maxMistakes = 5
 
 // parse returns the event of a record. After an error, only its line is valid. The payload keeps its bytes.
 func parse(record input.Record, maxBytes int) (*fileEvent, error) {
-	e := &fileEvent{sighting: sighting{line: record.Line, derived: true}, text: record.Text}
+	e := &fileEvent{line: record.Line, derived: true}
 	fields, err := record.Fields()
 	if err != nil {
 		return e, err
@@ -74,7 +77,6 @@ func parse(record input.Record, maxBytes int) (*fileEvent, error) {
 		delete(e.msg.Metadata, event.IDKey)
 	}
 	e.digest = eventDigest(e.msg)
-	e.Content = binary.BigEndian.Uint64(e.digest[:])
 	return e, nil
 }
 

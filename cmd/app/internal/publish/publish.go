@@ -2,9 +2,8 @@
 //
 //	report, err := publish.File(ctx, db, file, config)
 //
-// An event without event_id gets an id from its topic, its content and its number in the file (id.go). Mending a file can move
-// its events, so a run that refused lines stores their numbers (memory.go). A later run recognises the mended file and gives the
-// events the same numbers again (recognise.go).
+// An event without event_id gets an id from its topic, the import's name, its content, and how often that content came before
+// (id.go). Its place in the file does not count, so adding, deleting or sorting lines changes no other event's id.
 package publish
 
 import (
@@ -18,27 +17,28 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// Config says where and how File writes. Only the booleans are optional.
+// Config says where and how File writes. Only Import and DryRun are optional.
 type Config struct {
 	Schema, Topic  string
-	Batch          int // events a transaction
+	Import         string // names the import; events without an event_id need it
+	Batch          int    // events a transaction
 	MaxRecordBytes int
 	DryRun         bool // roll every transaction back
-	NewFile        bool // never take the file for a mended one
-	Mended         bool // take the file for a version of the remembered file that shares most events with it
 	// Say receives warnings for the user.
 	Say func(format string, args ...any)
 }
 
-// Report counts the lines by result. Read is the sum of the other counts.
+// Report counts the lines by result. Read is the sum of Written, Duplicates, Skipped and the refusals.
 type Report struct {
 	Read       int       `json:"read"`
 	Written    int       `json:"written"`
-	Duplicates int       `json:"duplicates"` // already in the outbox, or earlier in the batch
-	Skipped    int       `json:"skipped"`    // in a batch with a refused line
+	Duplicates int       `json:"duplicates"`                   // already in the outbox, or earlier in the batch
+	Unnamed    int       `json:"duplicates_unnamed,omitempty"` // the duplicates that an import without a name has written
+	Skipped    int       `json:"skipped"`                      // in a batch with a refused line
 	Refused    []Refusal `json:"refused"`
 	Unlisted   int       `json:"refused_unlisted,omitempty"` // refused after Refused was full
 	DryRun     bool      `json:"dry_run"`
@@ -63,23 +63,24 @@ const (
 	partBytes  = 4 << 20 // a batch is read and written in parts of this size
 )
 
+// ErrNoName means that an event needs Config.Import. Only the user knows whether a run repeats an earlier one, or has new events
+// with equal content.
+var ErrNoName = errors.New("has no event_id")
+
 // errRollBack ends the transaction of a dry run, or of a batch with a refused line.
 var errRollBack = errors.New("roll back")
 
 // File publishes a file. The report is valid after an error too, because committed batches stay written.
 func File(ctx context.Context, db *sql.DB, file *input.File, config Config) (Report, error) {
-	r := run{Config: config, db: db, records: input.NewRecords(file), lineIDs: lineSet{}}
+	r := run{Config: config, db: db, records: input.NewRecords(file), repeats: map[uint64]uint32{}}
 	r.report = Report{Refused: []Refusal{}, DryRun: config.DryRun}
 	var err error
 	r.publisher, err = outbox.NewContextPublisher(outbox.PublisherConfig{Schema: r.Schema, MaxRecordBytes: r.MaxRecordBytes}, nil)
-	if err == nil {
-		r.memory, err = recall(ctx, db, file, config)
+	if err == nil && r.Import != "" {
+		r.numbers, err = loadNumbers(ctx, db, config)
 	}
 	for err == nil && !r.ended {
 		err = r.publishBatch(ctx)
-	}
-	if err == nil {
-		err = r.memory.finish(ctx, db)
 	}
 	if r.warnings > MaxSaid {
 		r.Say("... and %d more warnings", r.warnings-MaxSaid)
@@ -92,32 +93,32 @@ type run struct {
 	Config
 	db        *sql.DB
 	publisher *outbox.ContextPublisher
-	memory    *memory
+	numbers   numbers
 
 	records *input.Records
-	place   uint32 // records read so far
+	place   uint32            // records read so far
+	repeats map[uint64]uint32 // events without an event_id so far, by content
 	ended   bool
 
-	lineIDs  lineSet // the lines whose line id stands for an event of this run
-	compared int     // names that were compared with stored ones
+	compared int // names that were compared with stored ones
 	warnings int
 	report   Report
 }
 
 // batch is the state of one transaction.
 type batch struct {
-	seen       []sighting         // every record, in order
+	read       int
 	refused    map[uint32]Refusal // by place, because an array may have all its events on one line
 	duplicates int
-	witness    string // the event_id of the last event
+	unnamed    int
 }
 
-func (b *batch) refuse(s sighting, format string, args ...any) {
+func (b *batch) refuse(e *fileEvent, format string, args ...any) {
 	text := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	if len(text) > maxMessage { // the remedy is at the end
 		text = strings.ToValidUTF8(text[:maxMessage/2]+" ... "+text[len(text)-maxMessage/2:], "")
 	}
-	b.refused[s.place] = Refusal{s.line, text}
+	b.refused[e.place] = Refusal{e.line, text}
 }
 
 // publishBatch writes the next batch in one transaction. If a line is refused, it writes none of the batch.
@@ -136,13 +137,14 @@ func (r *run) publishBatch(ctx context.Context) error {
 			return err
 		}
 	}
-	r.report.Read += len(b.seen)
+	r.report.Read += b.read
 	if len(b.refused) == 0 {
-		r.report.Written += len(b.seen) - b.duplicates
+		r.report.Written += b.read - b.duplicates
 		r.report.Duplicates += b.duplicates
+		r.report.Unnamed += b.unnamed
 		return nil
 	}
-	r.report.Skipped += len(b.seen) - len(b.refused)
+	r.report.Skipped += b.read - len(b.refused)
 	for _, place := range slices.Sorted(maps.Keys(b.refused)) {
 		if len(r.report.Refused) < maxListed {
 			r.report.Refused = append(r.report.Refused, b.refused[place])
@@ -150,7 +152,7 @@ func (r *run) publishBatch(ctx context.Context) error {
 			r.report.Unlisted++
 		}
 	}
-	return r.memory.note(ctx, r.db, b)
+	return nil
 }
 
 func (r *run) writeBatch(ctx context.Context, tx *sql.Tx, b *batch, part []*fileEvent) (err error) {
@@ -165,11 +167,10 @@ func (r *run) writeBatch(ctx context.Context, tx *sql.Tx, b *batch, part []*file
 	if len(b.refused) > 0 || r.DryRun {
 		return errRollBack
 	}
-	// The numbers commit with their events, so no crash leaves an event that the mended file would not find.
-	return r.memory.note(ctx, tx, b)
+	return nil
 }
 
-func (r *run) hasRoom(b *batch) bool { return !r.ended && len(b.seen) < r.Batch }
+func (r *run) hasRoom(b *batch) bool { return !r.ended && b.read < r.Batch }
 
 // readPart returns the next events of the batch, each with its id and each once.
 func (r *run) readPart(b *batch) (part []*fileEvent, _ error) {
@@ -182,22 +183,22 @@ func (r *run) readPart(b *batch) (part []*fileEvent, _ error) {
 			return nil, err
 		}
 		r.place++
+		b.read++
 		size += len(record.Text)
 		e, err := parse(record, r.MaxRecordBytes)
 		e.place = r.place
-		if err != nil {
-			b.refuse(e.sighting, "%s", err)
-		} else {
-			if e.derived {
-				if err := r.memory.watch(e.sighting); err != nil {
-					return nil, err
-				}
-				r.memory.number(&e.sighting)
-				e.setID(contentID(r.Topic, e.digest, e.Number))
-			}
-			part = append(part, e)
+		switch {
+		case err != nil:
+			b.refuse(e, "%s", err)
+			continue
+		case e.derived && r.Import == "":
+			return nil, fmt.Errorf("line %d %w", e.line, ErrNoName)
+		case e.derived:
+			e.repeat = r.repeats[e.content()]
+			r.repeats[e.content()]++
+			event.WithID(derivedID(r.Topic, r.Import, e.digest, e.repeat))(e.msg)
 		}
-		b.seen = append(b.seen, e.sighting)
+		part = append(part, e)
 	}
 	return b.distinct(part), nil
 }
@@ -213,7 +214,7 @@ func (b *batch) distinct(part []*fileEvent) (events []*fileEvent) {
 		case earlier.digest == e.digest:
 			b.duplicates++
 		default:
-			b.refuse(e.sighting, "event_id: line %d has it already, with other content: %s", earlier.line, ownID(e))
+			b.refuse(e, "event_id: line %d has it already, with other content: %s", earlier.line, ownID(e))
 		}
 	}
 	return events

@@ -21,8 +21,6 @@ import (
 )
 
 var (
-	//go:embed sql/existing.sql
-	existingSQL string
 	//go:embed sql/stored.sql
 	storedSQL string
 	//go:embed sql/other_case.sql
@@ -33,14 +31,15 @@ var (
 
 // write writes the events that the outbox does not have yet.
 func (r *run) write(ctx context.Context, tx *sql.Tx, b *batch, part []*fileEvent) error {
-	if err := r.adoptLineIDs(ctx, tx, part); err != nil {
+	part, err := r.withoutUnnamed(ctx, tx, b, part)
+	if err != nil || len(part) == 0 {
 		return err
 	}
 	messages := make([]*message.Message, len(part))
 	fresh := make(map[string]*fileEvent, len(part))
 	for i, e := range part {
 		e.msg.SetContext(ctx)
-		messages[i], fresh[e.msg.UUID], b.witness = e.msg, e, e.msg.UUID
+		messages[i], fresh[e.msg.UUID] = e.msg, e
 	}
 	conflicts, err := r.publisher.PublishNew(r.Topic, messages...)
 	if errors.Is(err, event.ErrInvalid) && r.refuseInvalid(b, part) {
@@ -68,54 +67,12 @@ func (r *run) write(ctx context.Context, tx *sql.Tx, b *batch, part []*fileEvent
 // and PostgreSQL compiles the statement each time.
 const maxCompared = 250
 
-// lineSet is a set of line numbers, a bit each.
-type lineSet map[uint32]uint64
-
-// add reports whether the line was missing.
-func (s lineSet) add(line uint32) bool {
-	before := s[line/64]
-	s[line/64] |= 1 << (line % 64)
-	return before != s[line/64]
-}
-
-// adoptLineIDs gives an event its line id if the outbox has that. It tries the event's number first, which was its line before
-// blank lines or comments were added. Each line id stands for one event only, or equal events would be lost.
-func (r *run) adoptLineIDs(ctx context.Context, tx *sql.Tx, part []*fileEvent) error {
-	type candidate struct {
-		event *fileEvent
-		line  uint32
-	}
-	var candidates []candidate
-	var ids []string
-	for _, e := range part {
-		if e.derived {
-			for _, line := range slices.Compact([]uint32{e.Number, e.FirstLine}) {
-				candidates, ids = append(candidates, candidate{e, line}), append(ids, lineID(r.Topic, e.text, line))
-			}
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	found, err := postgres.Collect(ctx, tx, func(i *int) []any { return []any{i} }, postgres.Statement(existingSQL, r.Schema), pq.Array(ids))
-	var last *fileEvent
-	for _, i := range found {
-		if c := candidates[i]; c.event != last && r.lineIDs.add(c.line) {
-			last = c.event
-			last.setID(ids[i])
-			// Deleting a comment would move this event away from its line.
-			r.memory.needed = r.memory.needed || c.line != last.Number
-		}
-	}
-	return err
-}
-
 // refuseInvalid finds the events that the outbox refuses, and reports whether there are any.
 func (r *run) refuseInvalid(b *batch, part []*fileEvent) bool {
 	checks := outbox.SchemaAdapter{MaxRecordBytes: r.MaxRecordBytes}
 	for _, e := range part {
 		if _, err := checks.InsertQuery(r.Topic, message.Messages{e.msg}); errors.Is(err, event.ErrInvalid) {
-			b.refuse(e.sighting, "%s", err)
+			b.refuse(e, "%s", err)
 		}
 	}
 	return len(b.refused) > 0
@@ -128,7 +85,7 @@ func (r *run) judge(ctx context.Context, tx *sql.Tx, b *batch, conflicts []outbo
 		b.duplicates++ // this count is not used if a line is refused
 		switch e := events[c.EventID]; {
 		case c.StoredID != c.EventID:
-			b.refuse(e.sighting, "aggregate_version: event %s of the same type, topic and aggregate has it already: "+
+			b.refuse(e, "aggregate_version: event %s of the same type, topic and aggregate has it already: "+
 				"remove the line, or use another version than %s", c.StoredID, e.msg.Metadata[event.AggregateVersionKey])
 		case !e.derived: // a derived id proves that the content is the same
 			ids = append(ids, c.EventID)
@@ -145,11 +102,11 @@ func (r *run) judge(ctx context.Context, tx *sql.Tx, b *batch, conflicts []outbo
 		}
 		switch e := events[id]; {
 		case topic != r.Topic:
-			b.refuse(e.sighting, "event_id: topic %s has it already: %s", topic, ownID(e))
+			b.refuse(e, "event_id: topic %s has it already: %s", topic, ownID(e))
 		case !samePayload(payload, e.msg.Payload):
-			b.refuse(e.sighting, "event_id: the outbox has it already, with another payload: %s", ownID(e))
+			b.refuse(e, "event_id: the outbox has it already, with another payload: %s", ownID(e))
 		case kind != typeAndAggregate(e.msg.Metadata):
-			b.refuse(e.sighting, "event_id: the outbox has it already, with another type, aggregate or version: %s", ownID(e))
+			b.refuse(e, "event_id: the outbox has it already, with another type, aggregate or version: %s", ownID(e))
 		}
 		return nil
 	})

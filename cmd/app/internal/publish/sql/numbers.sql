@@ -1,3 +1,3 @@
--- Reads the numbers of a file's events. $1 file. Rows: entries, and the count of entries in all rows. Index: publish_number_pkey.
-select entries, (select sum(octet_length(entries)) / 16 from {{schema}}.publish_number where file = $1)
-  from {{schema}}.publish_number where file = $1
+-- Reads the numbers that versions up to 0.13.0 stored for a topic's files with refused lines. $1 topic. Rows: entries.
+-- Index: publish_number_pkey; publish_run is small.
+select entries from {{schema}}.publish_number where file in (select file from {{schema}}.publish_run where topic = $1)
