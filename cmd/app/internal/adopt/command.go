@@ -39,11 +39,12 @@ It changes nothing. The exit code is 3 if a problem prevents the import.`, (*job
 later inserts there too. Old writers and the old forwarder may continue to run.
 Start a relay first. Deploy code that writes to the outbox afterwards.
 
-With --plain-tables, does that for each table that subscribers read without a
-forwarder, and takes the topic from the table's name. It names each table that it
-skips. The exit code is 4 if it stops halfway, or if a skipped table may be plain.
-It changes nothing, and exits with 3, while a subscriber still reads such a table.
-If other services have tables in this database, name your own topics with --only.
+With --plain-tables, does that for tables that subscribers read without a
+forwarder. Name their topics with --only, because other services may have tables
+here too. Without --only, it lists the tables, prints the command, and exits with 3.
+It names each table that it skips. The exit code is 4 if it stops halfway, or if a
+skipped table may be plain. It changes nothing, and exits with 3, while a subscriber
+still reads a named table.
 --key applies to all tables, and fixed:{topic} stands for each table's own topic.
 
 With --consumer, marks the records that its group has handled in the inbox, and
@@ -98,8 +99,8 @@ func newStep(a *command.App, name, short, long string, ofTable, ofPlainTables, o
 	}
 	set := cmd.Flags()
 	set.StringVar(&f.table, "table", "", "messages table of watermill-sql, as NAME or SCHEMA.NAME")
-	set.BoolVar(&f.plainTables, "plain-tables", false, "all tables that subscribers read without a forwarder")
-	set.StringSliceVar(&f.only, "only", nil, "with --plain-tables, leave out the tables of all other topics")
+	set.BoolVar(&f.plainTables, "plain-tables", false, "the tables that subscribers read without a forwarder")
+	set.StringSliceVar(&f.only, "only", nil, "with --plain-tables, the topics of your own tables (an import needs them)")
 	set.StringSliceVar(&f.topics, "topic", nil, "the consumer's topic, or the topics of the table's events")
 	set.StringVar(&f.consumer, "consumer", "", "name of the consumer in Millrace")
 	set.StringVar(&f.group, "group", "", "Kafka group of the old consumer (default: as imported, or the consumer's name)")
@@ -165,7 +166,7 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 			errs = append(errs, fmt.Errorf("--%s %s", name, remedy))
 		}
 	}
-	if !changes {
+	if onlyLists := cmd.Name() == "import" && f.plainTables && len(f.only) == 0; !changes || onlyLists {
 		return errors.Join(errs...)
 	}
 	if f.lockTimeout <= 0 || f.lockTimeout > time.Hour || f.wait < 0 {

@@ -13,6 +13,10 @@ func (j *job) importPlainTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if len(j.only) == 0 {
+		j.report.problemf("Name your own topics with --only. A table does not show whose it is, and its subscribers get no more messages after an import.")
+		return j.planChosen(ctx, all)
+	}
 	tables := plainSources(all)
 	for _, s := range tables {
 		if j.rules.Keys != nil && !slices.Equal(j.rulesFor(s.rules.PlainTopic).Keys, s.rules.Keys) {

@@ -223,8 +223,8 @@ func (j *job) noteSkipped(all []choice) (remedies []string) {
 		}
 	}
 	if len(topics) > 0 {
-		remedies = append(remedies, "If your handlers read these topics, use "+j.selection()+" --include "+strings.Join(union(j.include, topics), ",")+
-			". Leave out a forwarder's topic, and import its table with --table and --topic.")
+		remedies = append(remedies, "If your handlers read these topics, use "+j.selection(all, topics)+" --include "+strings.Join(union(j.include, topics), ",")+
+			". Leave out the topics of other services. Leave out a forwarder's topic too, and import its table with --table and --topic.")
 	}
 	return remedies
 }

@@ -33,19 +33,34 @@ func TestPlainTablesMoveWithThePlannedCommandAndReturn(t *testing.T) {
 	require.Equal(t, 4, plan.Importable)
 	imported := s.run(0, strings.Fields(regexp.MustCompile(`adopt import .*--yes`).FindString(plan.text))...)
 	require.Equal(t, 3, imported.Changed)
-	require.Contains(t, imported.text, "watermill_unread is skipped")
+	require.Contains(t, plan.text, "watermill_unread is skipped")
 	s.send("Orders.v1", "c")
 	require.Equal(testkit.Promise(t), "Orders.v1/a Orders.v1/b offsets_due/requeued Orders.v1/c",
 		s.value("string_agg(topic || '/' || event_id, ' ' order by position) from millrace.outbox"))
 
 	s.run(0, "adopt", "import", "--table", "watermill_relayed", "--yes")
-	require.Zero(t, s.run(0, plainTables("import", "--yes")...).Changed)
+	require.Zero(t, s.run(0, plainTables("import", "--only", "Orders.v1,offsets_due,relayed", "--yes")...).Changed)
 	require.Contains(t, s.run(0, plainTables("rollback", "--confirm", "4")...).text, "watermill_relayed is skipped")
 	require.Equal(testkit.Promise(t), "handled a b c", s.rowsOf("Orders.v1"))
 	require.Equal(testkit.Promise(t), "requeued", s.rowsOf("offsets_due"))
 	require.Equal(t, "stays", s.rowsOf("unread"))
 	require.Equal(t, "watermill_relayed", s.adoptedTables())
 	require.Equal(t, "wrapped", s.outbox())
+}
+
+func TestAnImportChangesOnlyNamedTables(t *testing.T) {
+	t.Parallel()
+	s := plainShop(t)
+	s.subscribed("orders", "order1")
+	s.subscribed("audit", "audit1") // of a service that is stopped for a deploy
+	for _, flags := range [][]string{nil, {"--yes"}, {"--confirm", "2"}, {"--yes", "--include", "orders"}} {
+		listed := s.run(3, plainTables("import", flags...)...)
+		require.Contains(t, listed.text, "millrace adopt import --plain-tables --only audit,orders --broker postgres")
+		require.Equal(t, 2, listed.Pending)
+		require.Empty(testkit.Promise(t), s.adoptedTables())
+	}
+	s.run(0, plainTables("import", "--only", "orders", "--yes")...)
+	require.Equal(testkit.Promise(t), "watermill_orders", s.adoptedTables())
 }
 
 func TestPlainTablesContinueAfterAFailure(t *testing.T) {
@@ -57,7 +72,7 @@ func TestPlainTablesContinueAfterAFailure(t *testing.T) {
 	failAtB := func(step string) {
 		writer := s.begin()
 		testkit.Exec(t, writer, "lock table watermill_b in row exclusive mode")
-		r := s.run(4, plainTables(step, "--yes", "--wait", "0s", "--lock-timeout", "200ms")...)
+		r := s.run(4, plainTables(step, "--only", "a,b,c", "--yes", "--wait", "0s", "--lock-timeout", "200ms")...)
 		require.Equal(t, 1, r.Changed)
 		require.Contains(t, r.text, "watermill_b, after 1 of 3")
 		require.NoError(t, writer.Rollback())
@@ -65,7 +80,7 @@ func TestPlainTablesContinueAfterAFailure(t *testing.T) {
 	failAtB("import")
 	require.Equal(t, "watermill_a", s.adoptedTables())
 	require.Contains(t, s.run(3, plainTables("verify")...).text, "watermill_c has no active trigger")
-	require.Equal(t, 2, s.run(0, plainTables("import", "--yes")...).Changed)
+	require.Equal(t, 2, s.run(0, plainTables("import", "--only", "a,b,c", "--yes")...).Changed)
 	require.Equal(testkit.Promise(t), "a1 b1 c1", s.outbox())
 
 	failAtB("rollback")
@@ -78,22 +93,22 @@ func TestPlainTablesContinueAfterAFailure(t *testing.T) {
 func TestPlainTablesAreAllCheckedBeforeOneChanges(t *testing.T) {
 	t.Parallel()
 	s := plainShop(t)
-	s.run(5, plainTables("import", "--yes")...)
+	s.run(5, plainTables("import", "--only", "a,b", "--yes")...)
 	s.subscribed("a", "a1")
 	s.subscribed("b", "b1")
 	for _, flag := range []string{"--table", "--topic", "--plain-topic", "--consumer"} {
-		s.run(2, plainTables("import", "--yes", flag, "a")...)
+		s.run(2, plainTables("import", "--only", "a,b", "--yes", flag, "a")...)
 	}
 	s.run(2, "adopt", "plan", "--include", "a")
-	s.run(5, plainTables("import", "--yes", "--include", "misspelt")...)
-	require.Equal(t, 2, s.run(0, plainTables("import", "--dry-run")...).Pending)
-	s.run(6, plainTables("import", "--confirm", "1")...)
+	s.run(5, plainTables("import", "--only", "a,b", "--yes", "--include", "misspelt")...)
+	require.Equal(t, 2, s.run(0, plainTables("import", "--only", "a,b", "--dry-run")...).Pending)
+	s.run(6, plainTables("import", "--only", "a,b", "--confirm", "1")...)
 	s.exec("insert into watermill_offsets_b select 'ahead', 1, transaction_id from watermill_b")
-	require.Contains(t, s.run(3, plainTables("import", "--yes")...).text, "different rows")
+	require.Contains(t, s.run(3, plainTables("import", "--only", "a,b", "--yes")...).text, "different rows")
 	require.Empty(t, s.adoptedTables())
 
 	s.exec("delete from watermill_offsets_b where consumer_group = 'ahead'")
-	s.run(0, plainTables("import", "--confirm", "2")...)
+	s.run(0, plainTables("import", "--only", "a,b", "--confirm", "2")...)
 	s.run(0, "outbox", "pause", "--topic", "b", "--reason", "test")
 	require.Contains(t, s.run(3, plainTables("rollback", "--yes")...).text, "are paused")
 	s.run(0, "outbox", "resume", "--topic", "b", "--reason", "test")
@@ -126,7 +141,9 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 	s.send("shared", "p", "topic_poisoned", "orders")
 	s.exec("update watermill_acked set acked = true; update watermill_requeue set acked = true") // one row without a poison mark makes no plain table
 
-	r := s.run(4, plainTables("import", "--yes")...)
+	named := "mixed,moved,renamed,groupless,forwarder_topic,empty,relayed,poison,acked,queued,requeue,shared," + longest + "," + truncated[:53]
+	r := s.run(3, plainTables("import")...)
+	s.run(4, plainTables("import", "--only", named, "--yes")...)
 	require.Equal(t, "watermill_acked watermill_"+longest, s.adoptedTables())
 	reasons := map[string]string{
 		truncated[:53]: "truncated", "no:topic": "that Millrace allows", "mixed": "look like envelopes", "moved": "search path",
@@ -140,7 +157,7 @@ func TestPlainTablesLeaveOutEveryDoubtfulTable(t *testing.T) {
 	}
 	require.Contains(t, r.text, "--include empty,queued.")
 
-	s.run(4, plainTables("import", "--yes", "--include", "groupless,queued,forwarder_topic,relayed,mixed,"+truncated[:53])...)
+	s.run(4, plainTables("import", "--only", named, "--yes", "--include", "groupless,queued,forwarder_topic,relayed,mixed,"+truncated[:53])...)
 	require.Equal(t, "watermill_acked watermill_groupless watermill_"+longest+" watermill_queued", s.adoptedTables())
 }
 
@@ -153,7 +170,7 @@ func TestPlainTablesLeaveOutBinaryRowsWithoutMetadata(t *testing.T) {
 	}
 	s.subscribed("json", "json")
 	s.exec("update watermill_sealed set metadata = '{}'; update watermill_json set metadata = '{}'")
-	require.Contains(t, s.run(4, plainTables("import", "--yes")...).text, "--include sealed.")
+	require.Contains(t, s.run(4, plainTables("import", "--only", "json,orders,sealed", "--yes")...).text, "--include sealed.")
 	require.Equal(t, "json orders", s.outbox())
 }
 
@@ -163,13 +180,13 @@ func TestPlainTablesRememberWhatAnEmptyTableWas(t *testing.T) {
 	s.subscribed("mails")
 	s.subscribed("relayed")
 	require.Len(t, s.run(3, "adopt", "plan", "--broker", "postgres").Problems, 1)
-	s.run(3, plainTables("import", "--yes")...)
-	s.run(4, plainTables("import", "--yes", "--include", "mails")...)
+	s.run(3, plainTables("import", "--only", "mails,relayed", "--yes")...)
+	s.run(4, plainTables("import", "--only", "mails,relayed", "--yes", "--include", "mails")...)
 	s.run(0, "adopt", "import", "--table", "watermill_relayed", "--topic", "orders", "--yes")
 	s.run(0, plainTables("rollback", "--yes")...)
 	s.run(0, "adopt", "rollback", "--table", "watermill_relayed", "--yes")
 
-	s.run(4, plainTables("import", "--yes", "--include", "relayed")...)
+	s.run(4, plainTables("import", "--only", "mails,relayed", "--yes", "--include", "relayed")...)
 	require.Equal(t, "watermill_mails", s.adoptedTables())
 }
 
@@ -185,7 +202,7 @@ func TestPlainTablesGetTheirOwnKeysWithSeveralShards(t *testing.T) {
 	key := regexp.MustCompile(`fixed:[^,]+`).FindString(plan.Problems[0])
 	require.Contains(t, s.run(0, plainTables("plan", "--key", key)...).text, "--key 'fixed:{topic}' --yes")
 	s.run(0, "adopt", "import", "--broker", "postgres", "--table", "watermill_a", "--plain-topic", "a", "--key", "account", "--yes")
-	require.Contains(t, s.run(0, plainTables("import", "--key", key, "--yes")...).text, "watermill_a keeps the keys")
+	require.Contains(t, s.run(0, plainTables("import", "--only", "a,b,c", "--key", key, "--yes")...).text, "watermill_a keeps the keys")
 	require.Equal(t, "ann b c", s.value("string_agg(partition_key, ' ' order by topic) from millrace.outbox"))
 
 	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres}, nil)

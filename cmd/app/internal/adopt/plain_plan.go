@@ -78,21 +78,34 @@ func (j *job) planChosen(ctx context.Context, all []choice) error {
 	remedies := j.noteSkipped(all)
 	j.report.Problems = append(j.report.Problems, remedies...)
 	if slices.ContainsFunc(tables, func(s source) bool { return !s.fires }) {
-		j.report.notef("To import the plain tables, run this with the same settings: %s", j.importCommand())
+		j.report.notef("To import the plain tables, run this with the same settings%s: %s", j.onlyYours(), j.importCommand(all))
 	}
 	return nil
 }
 
-// selection returns the flags that choose this command's tables, for a command that it advises.
-func (j *job) selection() string {
-	if len(j.only) == 0 {
-		return "--plain-tables"
+// selection returns the flags that choose tables, for a command that this one advises. It names the user's topics, or else those of
+// the plain tables and more.
+func (j *job) selection(all []choice, more []string) string {
+	topics := j.only
+	if len(topics) == 0 {
+		for _, s := range plainSources(all) {
+			topics = append(topics, s.rules.PlainTopic)
+		}
+		topics = union(topics, j.include, more)
 	}
-	return "--plain-tables --only " + strings.Join(j.only, ",")
+	return "--plain-tables --only " + strings.Join(topics, ",")
 }
 
-func (j *job) importCommand() string {
-	words := []string{"millrace adopt import", j.selection()}
+// onlyYours is the caution for advice whose topics the user has not named.
+func (j *job) onlyYours() string {
+	if len(j.only) > 0 {
+		return ""
+	}
+	return ", and without the topics of other services"
+}
+
+func (j *job) importCommand(all []choice) string {
+	words := []string{"millrace adopt import", j.selection(all, nil)}
 	if !j.onKafka() {
 		words = append(words, "--broker", j.config.Broker)
 	}

@@ -36,7 +36,7 @@ const (
 
 // stillRead is the report's text for a table that has a subscriber.
 const stillRead = "A subscriber still reads table %s, and would get no more messages after an import. If it is yours, stop it first. " +
-	"If it belongs to another service, name your own topics with --plain-tables --only TOPIC,TOPIC."
+	"If it belongs to another service, leave its topic out of --only."
 
 // use is what one look shows of a table's readers.
 type use struct {

@@ -41,7 +41,7 @@ func TestPlainTablesStayWhileASubscriberReadsThem(t *testing.T) {
 	for _, n := range neighbours {
 		stops = append(stops, s.subscribe(n.topic, n.kind))
 	}
-	importing := plainTables("import", "--yes", "--include", "empty,groupless,queue,busy_queue")
+	importing := plainTables("import", "--only", "stopped,v3,v4,empty,groupless,queue,busy,busy_queue", "--yes", "--include", "empty,groupless,queue,busy_queue")
 
 	refused := s.run(3, importing...)
 	require.Empty(t, s.adoptedTables())
@@ -72,11 +72,11 @@ func TestPlainTablesMoveBesideWritersAndADashboard(t *testing.T) {
 	s.repeat("insert into watermill_orders (uuid, payload, metadata, transaction_id) values (gen_random_uuid(), '{}', '{}', pg_current_xact_id())")
 	s.repeat("insert into watermill_jobs (uuid, payload, metadata) values (gen_random_uuid(), '{}', '{}')")
 
-	s.run(0, plainTables("import", "--yes", "--include", "jobs")...)
+	s.run(0, plainTables("import", "--only", "jobs,orders", "--yes", "--include", "jobs")...)
 	require.Equal(t, "watermill_jobs watermill_orders", s.adoptedTables())
 
 	s.subscribe("jobs", queueDelete) // an old instance has returned
-	require.Zero(t, s.run(0, plainTables("import", "--yes")...).Changed)
+	require.Zero(t, s.run(0, plainTables("import", "--only", "jobs,orders", "--yes")...).Changed)
 }
 
 func TestOnlyLimitsEachStepToATeamsTopics(t *testing.T) {
