@@ -178,6 +178,27 @@ func TestInboxRowsBeyondTheEndOfATopicAreNoFaultOnceTheirEventsWent(t *testing.T
 	require.Equal(t, []string{"effect_without_event projector/unknown"}, found(s.run(s.bare())))
 }
 
+func TestInboxRowsAreNoFaultIfTheirEventsWentWhileTheTopicWasGone(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 2)
+	s.changes("o", 8, 1)
+	s.settled()
+	testkit.DeleteTopic(t, testkit.Kafka(t), s.topic)
+	s.aged(20)
+	for _, lost := range s.run(s.bare()).Anomalies {
+		require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), lost.Kind, lost.Subject, by))
+	}
+	require.EqualValues(t, 8, s.clean(retention.Config{}).Deleted["outbox"])
+	require.Empty(t, found(s.run(s.bare())), "while the topic is gone")
+
+	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 2)
+	s.change("new", 1)
+	require.Empty(t, found(s.run(s.bare())))
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash)
+		select 'projector', 'unknown', 'done', $1, 0, max(kafka_offset) + 1, '' from millrace.inbox where kafka_partition = 0`, s.topic)
+	require.Equal(t, []string{"effect_without_event projector/unknown"}, found(s.run(s.bare())))
+}
+
 func TestManyDiscardedEventsDoNotKeepOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, 1)

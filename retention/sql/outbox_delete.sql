@@ -37,15 +37,13 @@
 ), beyond as (
   -- Records the deleted offsets that outbox_cleaned does not cover, or a run would report their inbox rows as effects without events.
   -- outbox_cleaned.sql is not enough after a truncation or a recreation, because it records only where the partitions end now.
-  -- A topic that is gone gets no first row, or runs would keep reading it. Only the offset of an event's first copy counts.
+  -- A topic that is gone may come back, so it needs the rows too. Only the offset of an event's first copy counts.
   insert into {{schema}}.outbox_cleaned (topic, kafka_partition, judged_below, judged_ever)
   select g.topic, g.partition, 0, g.last + 1
     from (select sent_to as topic, kafka_partition as partition, max(kafka_offset) as last
             from sent where kafka_offset >= 0 and ((shard, position) in (table gone)) is true group by 1, 2) g
    where not exists (select from {{schema}}.outbox_cleaned k
                       where k.topic = g.topic and k.kafka_partition = g.partition and g.last < greatest(k.judged_below, k.judged_ever) offset 0)
-     and ((select partitions from proof) @> jsonb_build_array(jsonb_build_object('topic', g.topic))
-          or exists (select from {{schema}}.outbox_cleaned k where k.topic = g.topic offset 0))
       on conflict (topic, kafka_partition) do update set judged_ever = excluded.judged_ever, xid = excluded.xid
 )
 select fits, events, (select count(*) from gone), coalesce((select sum(going) from counted), 0)::bigint, (select count(*) from unparked),
