@@ -74,14 +74,14 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 		result := limited.clean(retention.Config{})
 		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retention.KeptPoisoned]})
 	}
-	pass(6, 6)
+	pass(2, 6) // without a consumer, only the records of dead letters go
 
 	r.consumed("tool", "read-%", day)
 	r.consumed("tool", "skipped-%", day)
 	r.exec("update millrace.inbox set skip = 'open', unrouted_type = 'a' where event_id like 'skipped-%'")
 	_, err := r.cleaner(retention.Config{}).Forget(t.Context(), "tool", "", operator, false)
 	require.NoError(t, err)
-	pass(2, 4)
+	pass(6, 4)
 
 	r.exec("update millrace.outbox_carrier set broker = 'outside', log_closed_at = now() - interval '19 days'")
 	r.written("kafka", 1, 18*day)
@@ -95,6 +95,48 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	pass(4, 0)
+}
+
+func TestEventsOfTheLogStayWhileTheirTopicHasNoConsumer(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	pass := func(r *rig, deleted, kept int64) {
+		t.Helper()
+		r.reconciled()
+		result := r.withRole().clean(retention.Config{})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retention.KeptUnread]})
+	}
+	r := newLogRig(t)
+	r.logged("a", 30*day)
+	r.logged("dlq:mails:a", 30*day)
+	pass(r, 2, 2)
+
+	r.cursor("mails", 4)
+	r.consumed("mails", "a-%", day)
+	pass(r, 2, 0)
+
+	_, err := r.cleaner(retention.Config{}).Forget(t.Context(), "mails", "", operator, false)
+	require.NoError(t, err)
+	r.exec("delete from millrace.inbox; update millrace.retention_consumer set forgotten_at = now() - interval '25 days'")
+	r.logged("before", 26*day)
+	r.logged("after", 24*day)
+	pass(r, 2, 2)
+
+	r.exec("update millrace.outbox_carrier set broker = 'outside', log_closed_at = now() - interval '19 days'")
+	r.written("kafka", 1, 18*day)
+	r.sent("kafka-%")
+	pass(r, 1, 2)
+
+	listened := newLogRig(t)
+	listened.logged("a", 30*day)
+	cleaner := listened.cleaner(retention.Config{})
+	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retention.ErrTopicInUse)
+	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
+	require.NoError(t, err)
+	listened.exec("update millrace.retention_topic set retired_at = now() - interval '25 days'")
+	listened.logged("later", 20*day)
+	pass(listened, 4, 0)
 }
 
 func newLogRig(t *testing.T) *rig {

@@ -46,15 +46,15 @@ type ForgetTopicConfig struct {
 type ForgottenTopic struct {
 	Events     int64
 	Unsent     int64 // neither sent nor discarded
-	Unconsumed int64 // sent, and not finished by every consumer that they wait for, or kept as KeptPoisoned
+	Unconsumed int64 // sent, and not finished by every consumer that they wait for, or kept as KeptPoisoned or KeptUnread
 }
 
 // ForgetTopic retires a topic, before or after you delete it at the broker, and writes an audit entry. The events that were sent to
 // it until now wait for no consumer. Reconciliation does not miss their records, and findings that it has made of missing records
 // are explained. Retention deletes the events and their inbox rows at their usual ages.
 //
-// Events that are sent later count as in any other topic. ForgetTopic reads the whole outbox. It returns ErrNoTopic, and unless
-// Override is set, ErrTopicInUse with the counts.
+// Events that are sent later count as in any other topic, except that they are never kept as KeptUnread. ForgetTopic reads the whole
+// outbox. It returns ErrNoTopic, and unless Override is set, ErrTopicInUse with the counts.
 func (c *Cleaner) ForgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (ForgottenTopic, error) {
 	var counted ForgottenTopic
 	err := errors.Join(event.ValidateTopic(topic), by.Validate())

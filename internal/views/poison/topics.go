@@ -93,7 +93,8 @@ func (t *Topic) findRepaired(ctx context.Context, db postgres.Querier, schema st
 func Advice(topics []Topic) string {
 	var advice []string
 	if slices.ContainsFunc(topics, func(t Topic) bool { return !t.Poison }) {
-		advice = append(advice, "Retention deletes their events. Unless only listeners read them, check the spelling in writers and consumers")
+		advice = append(advice, "Check the spelling in writers and consumers. Retention keeps their events, unless you have once run "+
+			`"millrace retention forget-topic TOPIC --override", as a topic with only listeners needs`)
 	}
 	if remedy := Remedy(topics); remedy != "" {
 		advice = append(advice, "Poison messages are failed events. "+remedy)

@@ -100,7 +100,7 @@ func (f *Facts) judgeUnconsumed() Result {
 		return Result{Text: "each topic with events has a consumer"}
 	}
 	c := Concern{Tone: "warn", Title: prose.Count(len(f.unconsumed), "topic") + " without a consumer", Link: link("consumers"),
-		Outlook: "When a consumer reads them, or retention has deleted their events."}
+		Outlook: "When a consumer reads them, or you have forgotten the topic and retention has deleted its events."}
 	var topics []string
 	for _, topic := range f.unconsumed {
 		topics, c.lines = append(topics, topic.String()), append(c.lines, Line{"Topic has no consumer: " + topic.Topic, "lag"})

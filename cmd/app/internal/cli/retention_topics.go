@@ -30,7 +30,7 @@ func newRetentionForgetTopic(a *app) *cobra.Command {
 		Short: "Retire a topic, so that retention can delete its rows",
 		Long: `Retires a topic, before or after you delete it at the broker. Reconciliation no longer misses its records, and its events
 wait for no consumer. The command deletes nothing: retention deletes the rows at their usual ages. Events that are sent
-to the topic later count as usual.
+to the topic later count as usual. But on PostgreSQL alone, they no longer stay while the topic has no consumer.
 
 It refuses while an event is unsent or unconsumed. With --override, the unconsumed events are deleted too. The unsent
 ones stay until you run "millrace outbox discard". The command reads the whole outbox.
