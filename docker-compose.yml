@@ -4,7 +4,7 @@
 #   docker compose up --scale relay=3        # one relay works, and the others stand by
 #   docker compose down --volumes            # throw everything away
 #
-# From the host: postgres://millrace:example-password@127.0.0.1:5432/millrace?sslmode=disable and Kafka at 127.0.0.1:29092.
+# From the host: postgres://millrace:example-password@127.0.0.1:5432/millrace and Kafka at 127.0.0.1:29092.
 # The console takes any name with the same password.
 # The password is an example, nothing is encrypted and there is one copy of the data: not for production.
 name: millrace

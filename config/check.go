@@ -192,6 +192,7 @@ func together(c Config) []Problem {
 		wrong("kafka.tls.enabled", "set it to true, or leave the other kafka.tls settings out")
 	}
 	checkLogin(c.Kafka.SASL, wrong)
+	checkClearText(c.Kafka, wrong)
 	if c.Retention.ExternalEffects < c.Inbox.DedupWindow {
 		wrong("retention.external_effects", "make it at least inbox.dedup_window: without them calls would be made again")
 	}

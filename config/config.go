@@ -40,6 +40,7 @@ type Kafka struct {
 	ClientID        string
 	TLS             TLS
 	SASL            SASL
+	AllowClearText  bool
 	Compression     string
 	Partitioner     string
 	MaxMessageBytes int

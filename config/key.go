@@ -45,6 +45,7 @@ var keys = []key{
 	{name: "kafka.tls.cert_file", initial: "", target: func(c *Config) any { return &c.Kafka.TLS.CertFile }, check: readable},
 	{name: "kafka.tls.key_file", initial: "", target: func(c *Config) any { return &c.Kafka.TLS.KeyFile }, check: readable},
 	{name: "kafka.tls.server_name", initial: "", target: func(c *Config) any { return &c.Kafka.TLS.ServerName }},
+	{name: "kafka.allow_clear_text", initial: false, target: func(c *Config) any { return &c.Kafka.AllowClearText }},
 	{name: "kafka.sasl.mechanism", initial: "", target: func(c *Config) any { return &c.Kafka.SASL.Mechanism }, word: true, check: oneOf("", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM")},
 	{name: "kafka.sasl.username", initial: "", target: func(c *Config) any { return &c.Kafka.SASL.Username }},
 	{name: "kafka.sasl.password", initial: "", secret: true, target: func(c *Config) any { return &c.Kafka.SASL.Password }},

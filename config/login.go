@@ -2,6 +2,7 @@ package config
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/format/usertext"
@@ -48,6 +49,15 @@ func checkLogin(s SASL, wrong func(key, remedy string)) {
 	}
 	if s.Password == "" {
 		wrong("kafka.sasl.password", "give it in MILLRACE_KAFKA_SASL_PASSWORD, or name a file in MILLRACE_KAFKA_SASL_PASSWORD_FILE")
+	}
+}
+
+// checkClearText applies the rule of kafka.Connection.AllowClearText before anything connects.
+func checkClearText(k Kafka, wrong func(key, remedy string)) {
+	sendsSecret := k.SASL.Mechanism == "PLAIN" || k.SASL.Mechanism == "OAUTHBEARER"
+	isRemote := func(broker string) bool { return !usertext.Loopback(broker) }
+	if sendsSecret && !k.TLS.Enabled && !k.AllowClearText && slices.ContainsFunc(k.Brokers, isRemote) {
+		wrong("kafka.tls.enabled", "set it to true, or "+k.SASL.Mechanism+" sends its secret in clear text; if the network is safe, set kafka.allow_clear_text")
 	}
 }
 

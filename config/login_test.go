@@ -45,3 +45,26 @@ func TestLoginSettingsFitTheirMechanism(t *testing.T) {
 		}
 	}
 }
+
+func TestASecretTravelsInClearTextOnlyToLoopbackOrIfAllowed(t *testing.T) {
+	for given, refused := range map[string]bool{
+		"BROKERS=kafka.example.com:9092":                              true,
+		"BROKERS=localhost:9092,kafka.example.com:9092":               true,
+		"BROKERS=kafka.example.com:9092 TLS_ENABLED=false":            true, // "config show --defaults" writes that
+		"BROKERS=kafka.example.com:9092 TLS_ENABLED=true":             false,
+		"BROKERS=kafka.example.com:9092 ALLOW_CLEAR_TEXT=true":        false,
+		"BROKERS=kafka.example.com:9092 SASL_MECHANISM=SCRAM-SHA-256": false,
+		"BROKERS=localhost:9092":                                      false,
+	} {
+		variables := environment()
+		for variable := range strings.FieldsSeq("SASL_MECHANISM=plain SASL_USERNAME=u SASL_PASSWORD=s3cret " + given) {
+			variables = append(variables, "MILLRACE_KAFKA_"+variable)
+		}
+		_, _, err := config.Load(config.Sources{Environment: variables})
+		if refused {
+			require.ErrorContains(t, err, "kafka.allow_clear_text", given)
+		} else {
+			require.NoError(t, err, given)
+		}
+	}
+}

@@ -29,6 +29,10 @@ type Connection struct {
 	// TLS encrypts the connections. Default: nil, no encryption.
 	TLS *tls.Config
 
+	// AllowClearText says that the connections need no TLS, like sslmode=disable for PostgreSQL. PLAIN and OAUTHBEARER send their
+	// secret as it is. So without TLS and this field, they log in only at loopback addresses. Set it too if your Dialer encrypts.
+	AllowClearText bool
+
 	// SASL logs in to the brokers. Default: no login.
 	SASL SASL
 
@@ -76,7 +80,7 @@ func (c Connection) Validate() error {
 			errs = append(errs, fmt.Errorf("Brokers: %q is not host:port", broker))
 		}
 	}
-	return errors.Join(append(errs, c.validateLogin())...)
+	return errors.Join(append(errs, c.validateLogin(), c.checkClearText(c.addresses()...))...)
 }
 
 // NewClient returns a plain franz-go client for this connection, with your options added. Use it for work that Publisher and
@@ -114,7 +118,7 @@ func (c Connection) Options(logger watermill.LoggerAdapter) []kgo.Opt {
 		options = append(options, kgo.DialTLSConfig(c.TLS))
 	}
 	if mechanism := c.mechanism(); mechanism != nil {
-		options = append(options, kgo.SASL(sharedLogin{mechanism, logger}))
+		options = append(options, kgo.SASL(sharedLogin{mechanism, c.checkClearText, logger}))
 	}
 	return options
 }

@@ -13,17 +13,18 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
-// These are the values of SASL.Mechanism. Use SASLPlain only over TLS, because it sends the password itself.
+// These are the values of SASL.Mechanism. SASLPlain sends the password itself, so it needs TLS: see Connection.AllowClearText.
 const (
 	SASLPlain       = "PLAIN"
 	SASLScramSHA256 = "SCRAM-SHA-256"
 	SASLScramSHA512 = "SCRAM-SHA-512"
 
-	// SASLOAuthBearer sends the password as a bearer token, and takes no Username. Use it only over TLS. Tokens expire, so return
-	// the current one from Connection.ReadPassword.
+	// SASLOAuthBearer sends the password as a bearer token, and takes no Username. It needs TLS, like SASLPlain. Tokens expire, so
+	// return the current one from Connection.ReadPassword.
 	SASLOAuthBearer = "OAUTHBEARER"
 
 	// SASLAWSMSKIAM logs in to Amazon MSK. Username is the access key id, and the password is the secret access key. The region
@@ -75,6 +76,20 @@ func (c Connection) validateLogin() error {
 	return errors.Join(errs...)
 }
 
+// checkClearText refuses a login that would send its secret unencrypted to a broker on another machine.
+func (c Connection) checkClearText(brokers ...string) error {
+	m := c.mechanism()
+	if m == nil || m.Name() != SASLPlain && m.Name() != SASLOAuthBearer || c.TLS != nil || c.ReadTLS != nil || c.AllowClearText {
+		return nil
+	}
+	for _, broker := range brokers {
+		if !usertext.Loopback(broker) {
+			return fmt.Errorf("TLS: missing, so %s would send its secret to %s in clear text: set TLS, or AllowClearText if the network is safe", m.Name(), broker)
+		}
+	}
+	return nil
+}
+
 // mechanism returns nil if the connection names no known mechanism.
 func (c Connection) mechanism() sasl.Mechanism {
 	switch c.SASL.Mechanism {
@@ -122,11 +137,15 @@ func (c Connection) password(ctx context.Context) (string, error) {
 type sharedLogin struct {
 	sasl.Mechanism
 
+	check  func(brokers ...string) error // the cluster may name other brokers than those that Validate has seen
 	logger watermill.LoggerAdapter
 }
 
 // Authenticate names the mechanism in its error.
 func (l sharedLogin) Authenticate(ctx context.Context, host string) (session sasl.Session, first []byte, err error) {
+	if err := l.check(host); err != nil {
+		return nil, nil, err
+	}
 	err = guard.Call(l.logger, "Login or ReadPassword", func() (err error) {
 		session, first, err = l.Mechanism.Authenticate(ctx, host)
 		return err

@@ -1,11 +1,15 @@
 package kafka_test
 
 import (
+	"context"
+	"crypto/tls"
+	"net"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
@@ -41,4 +45,42 @@ func TestLoginFieldsThatWouldBeIgnoredAreRefused(t *testing.T) {
 	require.ErrorContains(t, connection.Validate(), "SASL.Username: leave it out")
 	connection.Login = plain.Auth{}.AsMechanism()
 	require.ErrorContains(t, connection.Validate(), "Login: it replaces")
+}
+
+func TestALoginSendsItsSecretInClearTextOnlyToLoopbackOrIfAllowed(t *testing.T) {
+	t.Parallel()
+	remote := []string{"localhost:9092", "kafka.example.com:9092"}
+	password := kafka.SASL{Mechanism: kafka.SASLPlain, Username: "user", Password: "example"}
+	for _, refused := range []kafka.Connection{
+		{Brokers: remote, SASL: password},
+		{Brokers: remote, SASL: kafka.SASL{Mechanism: kafka.SASLOAuthBearer, Password: "token"}},
+		{Brokers: remote, Login: plain.Auth{}.AsMechanism()},
+	} {
+		require.ErrorContains(t, refused.Validate(), "AllowClearText")
+	}
+	for _, accepted := range []kafka.Connection{
+		{Brokers: remote},
+		{Brokers: remote, SASL: password, TLS: &tls.Config{}},
+		{Brokers: remote, SASL: password, AllowClearText: true},
+		{Brokers: remote, SASL: kafka.SASL{Mechanism: kafka.SASLScramSHA256, Username: "user", Password: "example"}},
+		{Brokers: []string{"localhost:9092", " [::1]:9092"}, SASL: password},
+	} {
+		require.NoError(t, accepted.Validate())
+	}
+
+	// Validate sees neither the brokers that a cluster names, nor a client that is built from Options.
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "example"))
+	require.NoError(t, err)
+	t.Cleanup(cluster.Close)
+	ping := func(allowed bool) error {
+		toCluster := func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, cluster.ListenAddrs()[0])
+		}
+		client, err := kgo.NewClient(kafka.Connection{Brokers: remote[1:], SASL: password, Dialer: toCluster, AllowClearText: allowed}.Options(nil)...)
+		require.NoError(t, err)
+		defer client.Close()
+		return client.Ping(t.Context())
+	}
+	require.ErrorContains(t, ping(false), "AllowClearText")
+	require.NoError(t, ping(true))
 }

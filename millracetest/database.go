@@ -54,7 +54,7 @@ func findServer(address string) (s server, err error) {
 // explainRefusal replaces the remedy for a service that gets no connection, because the kit sets the size of its pools itself.
 func explainRefusal(err error) error {
 	if postgres.State(err) != postgres.TooManyConnections {
-		return err
+		return postgres.ExplainTLS(err)
 	}
 	return fmt.Errorf("%s: each running test needs up to %d connections, and as many again with Kit.Pool: "+
 		"lower -parallel and -p of go test, or raise the server's limit, such as max_connections", postgres.Message(err), connections)

@@ -14,6 +14,8 @@ type ConnectorConfig struct {
 	// keepalives, keepalives_idle, keepalives_interval, keepalives_count, tcp_user_timeout and channel_binding. gssencmode may be
 	// disable or prefer. Errors never repeat the string or a part of its password.
 	//
+	// Without an sslmode, it requires TLS, unless all hosts are loopback addresses or sockets.
+	//
 	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work
 	// like binary_parameters=yes.
 	URL string

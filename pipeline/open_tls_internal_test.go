@@ -33,8 +33,31 @@ func TestTheRelayOfOpenNeverHasWeakerTLSThanTheUserWrote(t *testing.T) {
 	})
 }
 
-func TestWithoutAModeTheRelayOfOpenAllowsPlainTextLikeItsPool(t *testing.T) {
-	mode, err := modeOfRelayReader("postgres://db.example.com/shop")
-	require.NoError(t, err)
-	require.Equal(t, "prefer", mode)
+func TestWithoutAModeOnlyLocalHostsNeedNoTLS(t *testing.T) {
+	t.Setenv("HOME", t.TempDir()) // a root certificate in the real one would raise the mode
+	for address, allowed := range map[string]bool{
+		"postgres://db.example.com/shop":                 false,
+		"host=db.example.com":                            false,
+		"postgres://db.example.com/shop?sslmode=":        false,
+		"postgres://localhost,db.example.com/shop":       false,
+		"postgres://localhost/shop?host=db.example.com":  false,
+		"postgres://localhost.example.com/shop":          false,
+		"postgres://db.example.com/shop?sslmode=disable": true,
+		"postgres://db.example.com/shop?sslmode=prefer":  true,
+		"postgres://localhost/shop":                      true,
+		"postgres://127.0.0.1:5432,[::1]:5432/shop":      true,
+		"host=/run/postgresql":                           true,
+	} {
+		mode, err := modeOfRelayReader(address)
+		require.NoError(t, err)
+		require.Equal(t, allowed, mode != "require", "the reader of %s has %s", address, mode)
+
+		pool, err := postgres.ParseServicePool(address)
+		require.NoError(t, err)
+		inClearText := pool.ConnConfig.TLSConfig == nil
+		for _, fallback := range pool.ConnConfig.Fallbacks {
+			inClearText = inClearText || fallback.TLSConfig == nil
+		}
+		require.Equal(t, allowed, inClearText, "the pool of %s", address)
+	}
 }

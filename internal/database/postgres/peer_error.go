@@ -5,10 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"strings"
 	"syscall"
-
-	"github.com/lib/pq"
 )
 
 // DescribePeer puts the error of a peer's database into fixed words. It never quotes the error, because drivers quote the parts of an
@@ -37,7 +34,7 @@ func DescribePeer(err error) string {
 		return "it answered with SQLSTATE " + state
 	case errors.Is(err, ErrAddress):
 		return "its address has a parameter that cannot be used"
-	case errors.Is(err, pq.ErrSSLNotSupported), strings.Contains(err.Error(), "server refused TLS connection"): // pgx exports no error for it
+	case LacksTLS(err):
 		return "its server has no TLS: turn TLS on there, or add sslmode=disable"
 	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return "its certificate is not trusted"

@@ -40,7 +40,7 @@ func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
 		err = connecting.Unwrap() // without user and database
 	}
 	if err != nil {
-		return nil, postgres.HideLogin(l.config.URL, connstring.PGX, err)
+		return nil, postgres.ExplainTLS(postgres.HideLogin(l.config.URL, connstring.PGX, err))
 	}
 	return conn, nil
 }
