@@ -100,7 +100,7 @@ func TestPlainTablesAreAllCheckedBeforeOneChanges(t *testing.T) {
 		s.run(2, plainTables("import", "--only", "a,b", "--yes", flag, "a")...)
 	}
 	s.run(2, "adopt", "plan", "--include", "a")
-	s.run(5, plainTables("import", "--only", "a,b", "--yes", "--include", "misspelt")...)
+	s.run(5, plainTables("import", "--only", "a,misspelt", "--yes", "--include", "misspelt")...)
 	require.Equal(t, 2, s.run(0, plainTables("import", "--only", "a,b", "--dry-run")...).Pending)
 	s.run(6, plainTables("import", "--only", "a,b", "--confirm", "1")...)
 	s.exec("insert into watermill_offsets_b select 'ahead', 1, transaction_id from watermill_b")
