@@ -90,7 +90,7 @@ func (p *platform) startWorker() {
 	require.NoError(p.t, err)
 	address, err := url.Parse(p.dsn)
 	require.NoError(p.t, err)
-	own := fmt.Sprintf("database.hostname=%s\ndatabase.port=%s\ndatabase.password=%s\n", address.Hostname(), address.Port(), testkit.RolePassword)
+	own := fmt.Sprintf("database.sslmode=disable\ndatabase.hostname=%s\ndatabase.port=%s\ndatabase.password=%s\n", address.Hostname(), address.Port(), testkit.RolePassword)
 	for _, setting := range []string{"database.dbname", "database.user", "slot.name", "publication.name", "topic.prefix"} {
 		own += setting + "=" + p.name + "\n"
 	}
