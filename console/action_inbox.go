@@ -229,11 +229,6 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	warnings, err := inspection.CorrectionWarnings(ctx, c.db, c.config.Schema, c.store, ref.EventID)
-	if err != nil {
-		return err
-	}
-	ch.Warnings = append(ch.Warnings, warnings...)
 	payload, payloadErr := ch.askPayload(original.Payload) // reported once the form has all its fields
 	correction := inbox.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
 	var version string
@@ -244,7 +239,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	}
 	if !ch.answered() {
 		ch.Rows = []previewRow{{"It failed with", original.LastError}}
-		return nil
+		return c.warnOfCorrection(ctx, ch, ref, inbox.Corrected{InboxOnly: history.Written == nil})
 	}
 	if payloadErr != nil {
 		return payloadErr
@@ -255,8 +250,20 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	}
 	corrected, err := c.store.Correct(ctx, correction, publisher, ch.by)
 	ch.Count, ch.Summary, ch.Diff = 1, "1 event to "+corrected.Topic, &corrected.Diff
+	if corrected.InboxOnly {
+		ch.Summary = "1 event to the inbox of " + ref.Consumer + ", because this outbox does not write " + corrected.Topic
+	}
 	ch.command("dlq correct", []string{ref.EventID}, "consumer", ref.Consumer, "payload", "FILE", "aggregate-version", version)
-	return errors.Join(err, publisher.Close())
+	if err := errors.Join(err, publisher.Close()); err != nil || ch.apply {
+		return err
+	}
+	return c.warnOfCorrection(ctx, ch, ref, corrected)
+}
+
+func (c *console) warnOfCorrection(ctx context.Context, ch *change, ref inbox.Ref, corrected inbox.Corrected) error {
+	warnings, err := inspection.CorrectionWarnings(ctx, c.db, c.config.Schema, c.store, ref, corrected)
+	ch.Warnings = append(ch.Warnings, warnings...)
+	return err
 }
 
 // askVersion sets the correction's version. It proposes "next" only if outbox.NextVersion counts the aggregate. Any other writer would

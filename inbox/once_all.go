@@ -23,7 +23,8 @@ import (
 //
 // Without an error, each outcome is Applied or Duplicate. After an error, pass the events to Once, or try fewer of them. The error
 // says nothing about any single event, so do not count it as an attempt. One error comes with outcomes: with ErrBlocked, the outcome
-// Blocked marks each event that has a blocked key or a mismatched payload. Pass those events to Once. The effect has not run.
+// Blocked marks each event that has a blocked key or a mismatched payload, or is a correction. Pass those events to Once. The effect
+// has not run.
 //
 // The events need different ids, and none may have Event.Returned set. Set Event.Replayed for all events or for none. Replayed
 // events must all have the same topic. A replayed event that has been finished or claimed again meanwhile gets the outcome Blocked.
@@ -36,6 +37,9 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	}
 	if len(events) == 0 {
 		return nil, nil
+	}
+	if outcomes := outcomesOfCorrections(events); outcomes != nil {
+		return outcomes, infrastructure("take events", ErrBlocked)
 	}
 	limits.setDefaults()
 	budget := limits.budgetLeft(ctx)
@@ -74,6 +78,20 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 		return nil, err
 	}
 	return outcomes, nil
+}
+
+// outcomesOfCorrections returns the outcome Blocked for each correction among the events, or nil if there is none.
+func outcomesOfCorrections(events []Event) (outcomes []Outcome) {
+	for i := range events {
+		if !events[i].isCorrection() {
+			continue
+		}
+		if outcomes == nil {
+			outcomes = slices.Repeat([]Outcome{Applied}, len(events))
+		}
+		outcomes[i] = Blocked
+	}
+	return outcomes
 }
 
 // membersOf returns a member for each event. They need no channels, because OnceAll calls the effect itself.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"database/sql"
+	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +20,14 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
+)
+
+var (
+	//go:embed sql/correction_source.sql
+	correctionSourceSQL string
+	//go:embed sql/correction_store.sql
+	correctionStoreSQL string
 )
 
 var (
@@ -38,7 +48,7 @@ type Correction struct {
 	Payload []byte
 	// NewID is the event_id of the correction. The default is a fresh UUIDv7.
 	NewID string
-	// Topic receives the correction, for all its consumers. The default is the original's topic.
+	// Topic receives the correction. The default is the original's topic.
 	Topic string
 	// Version returns the correction's aggregate_version, inside the transaction that writes it. Nil keeps the original's version.
 	// Set it if the outbox still has the original, because an outbox refuses a second event with the same version.
@@ -75,6 +85,8 @@ type Corrected struct {
 	Topic            string
 	AggregateVersion int64 // the correction's version, or 0 if it has no aggregate
 	Diff             PayloadDiff
+	// InboxOnly means that this outbox does not write Topic. The correction then waits in the consumer's inbox, and is not published.
+	InboxOnly bool
 }
 
 // PayloadValidator checks a payload, for example against a compiled schema.
@@ -86,7 +98,11 @@ type PayloadValidator interface {
 // correction, marks the original as superseded and writes an audit row. Events that the original blocked continue.
 //
 // The correction keeps the original's metadata, including aggregate and record key. It gets its own event_id and names the
-// original in event.CorrectsIDKey. Every consumer of the topic therefore handles it, even consumers that handled the original.
+// original in event.CorrectsIDKey. Every consumer of the topic receives it. A consumer that has handled the original or another
+// correction of it skips it. Any other consumer handles it, and then no longer handles the original.
+//
+// If this outbox does not write the original's topic, nothing is published there. The correction takes the original's place in this
+// consumer's inbox, and a Subscriber emits it.
 //
 // The publisher must write in the transaction of the message's context, as outbox.NewContextPublisher does. A dry run needs the
 // publisher too: it does all the work and rolls back, so it fails where a real run would. Payloads appear neither in errors nor
@@ -121,6 +137,20 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 	if err != nil {
 		return Corrected{}, err
 	}
+	var (
+		payloadHash []byte
+		key         = recordKey{consumer: c.Consumer, topic: original.Topic}
+		isOwnTopic  bool
+	)
+	err = postgres.QueryRow(ctx, s.db, s.query(correctionSourceSQL), c.Consumer, c.EventID, original.ownID()).Scan(&payloadHash, &key.hash, &isOwnTopic)
+	if err != nil {
+		return Corrected{}, err
+	}
+	corrected.InboxOnly = corrected.Topic == original.Topic && !isOwnTopic
+	link, err := json.Marshal(header.Correction{ID: c.NewID, Row: c.EventID, Topic: original.Topic, PayloadHash: payloadHash})
+	if err != nil {
+		return Corrected{}, err
+	}
 	// The detail goes into the audit row. It has only sizes, because a payload may have personal data.
 	detail, err := json.Marshal(map[string]any{
 		"corrected_by": c.NewID, "destination": corrected.Topic, "old_bytes": corrected.Diff.OldBytes, "new_bytes": corrected.Diff.NewBytes,
@@ -132,23 +162,32 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		// The original was read before this transaction, but is still current. A row's content changes only when the row becomes done,
 		// and closeEvents leaves such a row alone.
-		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
-		const finalState, auditAction = "superseded", "inbox.correct"
-		closed, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail))
-		if err != nil {
-			return err
-		}
-		if len(closed) == 0 {
-			return ErrNotOpen
-		}
 		msg := original.correctedBy(c)
+		msg.Metadata[header.CorrectionKey] = string(link)
 		if err := c.setVersion(ctx, tx, msg); err != nil {
 			return err
 		}
 		// Another producer may have written an invalid version. The publisher refuses it below.
 		corrected.AggregateVersion, _ = strconv.ParseInt(msg.Metadata[event.AggregateVersionKey], 10, 64)
-		msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
-		if err := publisher.Publish(corrected.Topic, msg); err != nil {
+		if corrected.InboxOnly { // before the original is closed, or the key's next event would become due first
+			if err := s.storeCorrection(ctx, tx, c, msg.Metadata, key); err != nil {
+				return err
+			}
+		}
+		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
+		const finalState, auditAction = "superseded", "inbox.correct"
+		closed, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail))
+		switch {
+		case err != nil:
+		case len(closed) == 0:
+			err = ErrNotOpen
+		case corrected.InboxOnly:
+			err = s.release(ctx, tx, key) // closing a dead letter releases no key
+		default:
+			msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
+			err = publisher.Publish(corrected.Topic, msg)
+		}
+		if err != nil {
 			return err
 		}
 		if c.DryRun {
@@ -178,6 +217,26 @@ func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, C
 	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
+// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of key. Release that key afterwards.
+func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, c Correction, metadata message.Metadata, key recordKey) error {
+	headers, err := Event{Headers: metadata}.storedHeaders()
+	if err != nil {
+		return err
+	}
+	if key.hash != nil {
+		if _, err := tx.ExecContext(ctx, s.query(refillKeysSQL), key.consumer, key.topic, pq.ByteaArray{key.hash}); err != nil {
+			return err
+		}
+	}
+	hash := sha256.Sum256(c.Payload)
+	stored, err := postgres.Affected(tx.ExecContext(ctx, s.query(correctionStoreSQL),
+		c.Consumer, c.EventID, c.NewID, postgres.Nullable(c.Payload), hash[:], string(headers), postgres.Nullable(key.hash)))
+	if err == nil && stored == 0 {
+		return fmt.Errorf("%w: consumer %q has an event with the id %q already: choose another", event.ErrInvalid, c.Consumer, c.NewID)
+	}
+	return err
+}
+
 // setVersion sets the aggregate_version of msg, if the caller gave Correction.Version and the event has an aggregate.
 func (c Correction) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
 	aggregateType, id := msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey]
@@ -199,11 +258,7 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	delete(msg.Metadata, event.DeliverAtKey)
 	delete(msg.Metadata, delay.DelayedUntilKey)
 	delete(msg.Metadata, delay.DelayedForKey)
-	// The id of the inbox row is not always the event's own id. Other consumers know the event's own, so prefer that.
-	msg.Metadata[event.CorrectsIDKey] = d.EventID
-	if own := d.Headers[event.IDKey]; own != "" {
-		msg.Metadata[event.CorrectsIDKey] = own
-	}
+	msg.Metadata[event.CorrectsIDKey] = d.ownID()
 	msg.Metadata[event.IDKey] = c.NewID
 	// The correction must have the original's record key, to keep its partition. If the metadata would give it another key, name the
 	// key explicitly. Metadata can hold only text.
@@ -214,3 +269,6 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	}
 	return msg
 }
+
+// ownID returns the id by which other consumers know the event. That is not always the id of its inbox row.
+func (d DeadLetter) ownID() string { return cmp.Or(d.Headers[event.IDKey], d.EventID) }

@@ -46,26 +46,38 @@ func warnOfUndeclared(ctx context.Context, db *sql.DB, schema string, consumers 
 	return warnings
 }
 
-// CorrectionWarnings names the effects and calls that a correction of the event would repeat.
-func CorrectionWarnings(ctx context.Context, db *sql.DB, schema string, store *inbox.Store, eventID string) (warnings []string, err error) {
-	consumers, err := store.Consumers(ctx, eventID)
+// CorrectionWarnings says which consumers do not get the effect of a correction, and which calls it repeats. ref names the original.
+func CorrectionWarnings(ctx context.Context, db *sql.DB, schema string, store *inbox.Store, ref inbox.Ref, c inbox.Corrected) (warnings []string, err error) {
+	consumers, err := store.Consumers(ctx, ref.EventID)
 	if err != nil {
 		return nil, err
 	}
+	if c.InboxOnly {
+		warnings = warnOfUndeclared(ctx, db, schema, []string{ref.Consumer})
+	}
+	unaffected := map[string]bool{}
 	for _, name := range consumers {
-		switch row, err := store.Show(ctx, name, eventID); {
+		switch row, err := store.Show(ctx, name, ref.EventID); {
 		case err != nil:
 			return nil, err
+		case name == ref.Consumer:
+		case c.InboxOnly:
+			unaffected[name] = true
+			if row.State == inbox.StateDead || row.State == inbox.StateParked {
+				warnings = append(warnings, "The event has failed in "+name+" too, which needs a correction of its own.")
+			}
 		case row.TookEffect():
-			warnings = append(warnings, name+" has handled the original, and will handle the correction too.")
+			unaffected[name] = true
+			warnings = append(warnings, name+" has handled the original, and skips the correction.")
 		case row.CorrectedBy != "":
-			warnings = append(warnings, "This event was corrected for "+name+", and every consumer receives that correction. "+
-				"A second correction takes effect too.")
+			warnings = append(warnings, "This event was corrected for "+name+". In each consumer, only the first correction that succeeds takes effect.")
 		}
 	}
-	made, err := calls.OfEvent(ctx, db, schema, "", eventID)
+	made, err := calls.OfEvent(ctx, db, schema, "", ref.EventID)
 	for _, call := range made {
-		warnings = append(warnings, call.CorrectionWarning())
+		if !unaffected[call.Consumer] {
+			warnings = append(warnings, call.CorrectionWarning())
+		}
 	}
 	return warnings, err
 }

@@ -380,6 +380,7 @@ func TestDeadLettersAreCorrectedDiscardedAssignedAndExported(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
+	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
 	buryMany(t, db, 6)
 	payload := savedFile(t, `{"n":2}`)
 	do(2, "dlq", "correct", "e-00", "--reason", "r")
@@ -388,7 +389,7 @@ func TestDeadLettersAreCorrectedDiscardedAssignedAndExported(t *testing.T) {
 	dry := do(0, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--dry-run", "--json")
 	require.Equal(t, []string{
 		"aggregate_version", "consumer", "corrected_by", "differences", "differences[].new", "differences[].old", "differences[].path", "dry_run", "event_id",
-		"first_byte", "new_bytes", "old_bytes", "topic",
+		"first_byte", "inbox_only", "new_bytes", "old_bytes", "topic",
 	}, dry.names(t))
 	schema := savedFile(t, `{"type":"object","properties":{"n":{"type":"integer","maximum":1}}}`)
 	refused := do(2, "dlq", "correct", "e-00", "--payload", payload, "--reason", "r", "--json-schema", schema)

@@ -13,6 +13,7 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
+	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
 	bury(t, db, "billing", "e-1")
 	bury(t, db, "mail", "e-1")
 	require.Empty(t, do(0, "dlq", "correct", "e-1", "--consumer", "billing", "--tombstone", "--reason", "r").stderr)
@@ -30,7 +31,7 @@ func TestCommandsSayWhatHelpsAHandledEventWithoutAKey(t *testing.T) {
 		values ('billing', 'poisoned', 'done', 'orders', '', null), ('billing', 'given-up', 'discarded', 'orders', '', '{}')`)
 	require.Contains(t, do(6, "dlq", "replay", "poisoned", "--reason", "r").stderr, "--handled and --event")
 	require.NotContains(t, do(6, "dlq", "replay", "given-up", "--reason", "r").stderr, "--handled")
-	require.NotContains(t, do(6, "dlq", "correct", "poisoned", "--tombstone", "--reason", "r").stderr, "will handle the correction")
+	require.NotContains(t, do(6, "dlq", "correct", "poisoned", "--tombstone", "--reason", "r").stderr, "skips the correction")
 	require.Contains(t, do(0, "dlq", "keys").stdout, "without a key are not counted")
 }
 
@@ -38,6 +39,7 @@ func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do, dir := operate(t, dsn), t.TempDir()
+	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
 	bury(t, db, "billing", "e-1")
 	require.NoError(t, os.WriteFile(dir+"/payload", make([]byte, 1_100_000), 0o600))
 	require.NoError(t, os.WriteFile(dir+"/larger.yaml", []byte("kafka: {max_message_bytes: 2000000}"), 0o600))
