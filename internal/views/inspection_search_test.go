@@ -91,10 +91,31 @@ func TestAContinuedSearchFindsEachEventOnce(t *testing.T) {
 	whole.Filter = inspection.Filter{Since: time.Now().Add(-2500 * time.Minute), Until: time.Now().Add(-1500 * time.Minute)}
 	require.Equal(t, []string{"own-2001"}, findAll(t, whole))
 
-	for _, whole.From = range []string{"-1", "x", "eyJwIjo5fQ", "eyJwIjoyLCJhIjpbIngiXX0"} { // the last has "x" as a time
+	for _, whole.From = range []string{"-1", "x", "eyJwIjo5fQ", "i!", "iAA"} { // the last has a NUL byte as an id
 		_, err := whole.Find(t.Context())
 		require.ErrorIs(t, err, inspection.ErrPlace, whole.From)
 	}
+}
+
+func TestAContinuedSearchFindsEachFailedEventOnceWhileTheyChange(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, payload, key_hash, sequence)
+		select consumer, 'e-' || n, 'dead', 'payments', '', '{}', 'order 4711', sha256(''), n from unnest('{billing,mail}'::text[]) consumer, generate_series(1, 9) n`)
+	search := payloadsWith(db, "4711")
+	search.Limit = 2
+	var ids []string
+	for step := 0; step == 0 || search.From != ""; step++ {
+		found, err := search.Find(t.Context())
+		require.NoError(t, err)
+		for _, e := range found.Events {
+			ids = append(ids, e.ID)
+		}
+		search.From = found.Next
+		state := []string{"parked", "blocked", "dead"}[step%3] // as after a replay, a retry or another failure
+		testkit.Exec(t, db, "update millrace.inbox set state = $1::text, due_at = case $1::text when 'parked' then now() end, updated_at = now()", state)
+	}
+	require.ElementsMatch(t, strings.Fields("e-1 e-2 e-3 e-4 e-5 e-6 e-7 e-8 e-9"), ids)
 }
 
 func TestASearchRevealsNoHiddenPayload(t *testing.T) {

@@ -121,7 +121,6 @@ func (s Search) Below(ctx context.Context, position int64) (u Unread, err error)
 
 // statement fills in the terms that the searches share. Each term's file explains it.
 func (s Search) statement(template string) string {
-	template = strings.ReplaceAll(template, "{{failed_contains}}", withoutHeader(payloadFailedSQL))
 	template = strings.ReplaceAll(template, "{{outbox_filter}}", withoutHeader(filterOutboxSQL))
 	template = strings.ReplaceAll(template, "{{inbox_filter}}", withoutHeader(filterInboxSQL))
 	template = strings.ReplaceAll(template, "{{text}}", wantedText)

@@ -20,12 +20,8 @@ var (
 	payloadTextSQL string
 	//go:embed sql/payload_failed.sql
 	payloadFailedSQL string
-	//go:embed sql/payload_blocked.sql
-	payloadBlockedSQL string
-	//go:embed sql/payload_parked.sql
-	payloadParkedSQL string
-	//go:embed sql/payload_dead.sql
-	payloadDeadSQL string
+	//go:embed sql/payload_open.sql
+	payloadOpenSQL string
 	//go:embed sql/payload_outbox.sql
 	payloadOutboxSQL string
 	//go:embed sql/payload_ids.sql
@@ -54,9 +50,12 @@ const (
 	stepTimeout   = 2 * time.Second // after it, the step is repeated with fewer rows
 	stepFactor    = 16              // the most that a step grows or shrinks
 	firstStep     = 1000
-	maxInboxStep  = 10_000 // the client gets each of these rows
+	maxInboxStep  = 10_000 // the client names each of these rows
 	maxOutboxStep = 500_000
 )
+
+// maxListed is how many failed events a search lists at once. Each list reads the ids of all of them.
+const maxListed = 100_000
 
 // timeMargin widens the positions of a period, because positions grow only roughly with time.
 const timeMargin = 10_000
@@ -137,7 +136,13 @@ type walk struct {
 	first  int64         // the position at which the filter's period begins
 	unread Unread        // once the walk is in the outbox
 	found  Found
+
+	listed     []failedRow // the next rows of the inbox to read
+	listedLast bool        // no row follows those
 }
+
+// failedRow names a dead, parked or blocked row of the inbox.
+type failedRow struct{ id, consumer string }
 
 func (w *walk) run(ctx context.Context, deadline time.Time) error {
 	if err := w.checkRights(ctx); err != nil {
@@ -211,32 +216,50 @@ func (w *walk) sized(ctx context.Context, most int, step func() error) error {
 }
 
 func (w *walk) stepInbox(ctx context.Context) error {
-	type row struct {
-		id      string
-		matches bool
-		place   pq.StringArray
+	if len(w.listed) == 0 {
+		if err := w.listFailed(ctx); err != nil {
+			return err
+		}
 	}
-	statement := [...]string{inBlocked: payloadBlockedSQL, inParked: payloadParkedSQL, inDead: payloadDeadSQL}[w.at.Part]
-	rows, err := readPayloads(ctx, w, postgres.IndexScans|postgres.NoSort, func(r *row) []any { return []any{&r.id, &r.matches, &r.place} },
-		statement, w.Filter.Args(pq.StringArray(w.at.After), w.size)...)
-	if postgres.Class(err) == postgres.DataClass && w.found.Next == w.From {
-		return ErrPlace
+	var consumers, ids pq.StringArray
+	for n, row := range w.listed {
+		if n >= w.size && row.id != ids[n-1] { // an event can fail in several consumers, and one step reads all its rows
+			break
+		}
+		consumers, ids = append(consumers, row.consumer), append(ids, row.id)
 	}
+	matches, err := readPayloads(ctx, w, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadFailedSQL, w.Filter.Args(consumers, ids)...)
 	if err != nil {
 		return err
 	}
-	var ids []string
-	next, read := w.at, 0
-	for ; read < len(rows) && len(w.found.Events)+len(ids) < w.Limit; read++ {
-		if rows[read].matches {
-			ids = append(ids, rows[read].id)
-		}
-		next.After = rows[read].place
+	next, rest := w.at, w.listed[len(ids):]
+	switch room := w.Limit - len(w.found.Events); {
+	case len(matches) > room:
+		matches, next.After, rest = matches[:room], matches[room-1], nil
+	case len(rest) == 0 && w.listedLast:
+		next.Part, next.After = inOutbox, ""
+	default:
+		next.After = ids[len(ids)-1]
 	}
-	if read == len(rows) && read < w.size {
-		next.Part, next.After = next.Part+1, nil
+	if err := w.advance(ctx, next, matches); err != nil {
+		return err
 	}
-	return w.advance(ctx, next, ids)
+	w.listed = rest
+	return nil
+}
+
+// listFailed lists the rows that follow the walk's place.
+func (w *walk) listFailed(ctx context.Context) error {
+	rows, err := postgres.CollectPlanned(ctx, w.DB, postgres.BitmapScans, func(r *failedRow) []any { return []any{&r.id, &r.consumer} },
+		w.search().statement(payloadOpenSQL), w.at.After, maxListed)
+	if err != nil {
+		return err
+	}
+	if w.listed, w.listedLast = rows, len(rows) < maxListed; !w.listedLast {
+		cut := rows[len(rows)-1].id // the limit may have cut off some rows of this event
+		w.listed = slices.DeleteFunc(rows, func(row failedRow) bool { return row.id == cut })
+	}
+	return nil
 }
 
 func (w *walk) stepOutbox(ctx context.Context) error {
@@ -276,9 +299,6 @@ func (w *walk) advance(ctx context.Context, next place, ids []string) (err error
 		}
 		next.below = unread.Position + 1
 	}
-	events = slices.DeleteFunc(events, func(e Event) bool { // an event can fail in several consumers
-		return slices.ContainsFunc(w.found.Events, func(known Event) bool { return known.ID == e.ID })
-	})
 	w.at, w.unread = next, unread
 	w.found = Found{Events: append(w.found.Events, events...), Next: next.String(), Reached: unread.At}
 	if next.Part == inOutbox && unread.Position < max(w.first, 1) {

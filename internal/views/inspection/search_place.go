@@ -1,29 +1,33 @@
 package inspection
 
 import (
+	"cmp"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"math"
 	"strconv"
+	"strings"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 // ErrPlace means that a search cannot continue at the place that it was given.
 var ErrPlace = errors.New("no search has named this place")
 
-// A search of payloads reads these parts in order. An event moves from blocked to parked to dead, so it cannot slip past the search.
+// A search of payloads reads these parts in order.
 const (
-	inBlocked = iota
-	inParked
-	inDead
+	inInbox = iota
 	inOutbox
 )
 
-// place is where a search of payloads continues. It has nothing of the wanted text.
+// inboxPrefix tells a place in the inbox from a position of the outbox.
+const inboxPrefix = "i"
+
+// place is where a search of payloads continues. It has nothing of the wanted text, and only values that never change for an event.
 type place struct {
-	Part  int      `json:"p"`
-	After []string `json:"a,omitempty"` // in the inbox: the last row that was read, as the part's statement names it
-	below int64    // in the outbox
+	Part  int
+	After string // in the inbox: the last event_id that was read
+	below int64  // in the outbox
 }
 
 // String returns a word that parsePlace reads.
@@ -31,22 +35,18 @@ func (p place) String() string {
 	if p.Part == inOutbox {
 		return strconv.FormatInt(p.below, 10)
 	}
-	encoded, _ := json.Marshal(p) // numbers and strings always have an encoding
-	return base64.RawURLEncoding.EncodeToString(encoded)
+	return inboxPrefix + base64.RawURLEncoding.EncodeToString([]byte(p.After))
 }
 
 // parsePlace reads "" as the beginning.
 func parsePlace(word string) (place, error) {
-	p := place{below: math.MaxInt64}
-	if word == "" {
-		return p, nil
-	}
 	if below, err := strconv.ParseInt(word, 10, 64); err == nil && below > 0 {
 		return place{Part: inOutbox, below: below}, nil
 	}
-	encoded, err := base64.RawURLEncoding.DecodeString(word)
-	if err != nil || json.Unmarshal(encoded, &p) != nil || p.Part < inBlocked || p.Part >= inOutbox {
+	encoded, isInInbox := strings.CutPrefix(cmp.Or(word, inboxPrefix), inboxPrefix)
+	id, err := base64.RawURLEncoding.DecodeString(encoded)
+	if !isInInbox || err != nil || !postgres.IsText(string(id)) {
 		return place{}, ErrPlace
 	}
-	return p, nil
+	return place{Part: inInbox, After: string(id), below: math.MaxInt64}, nil
 }
