@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/outbox"
@@ -83,6 +84,27 @@ type change struct {
 	apply  bool
 	expect *int // the count that the operator confirmed; nil in a preview
 	by     inbox.By
+
+	// covered is what a preview has found. The change of a confirmed preview starts with a copy, and applies only to that.
+	covered coverage
+}
+
+// coverage identifies everything that a preview would change. An action sets the fields that it needs.
+type coverage struct {
+	Names  []string    // of outbox events, or whatever else the action changes
+	Events []inbox.Ref // of the inbox
+	Replay string      // inbox.ReplayPlan.Digest
+	RunID  string      // the reconciliation whose findings are changed
+}
+
+// Digest stands for the preview's coverage in the form that confirms it. The order of events does not matter.
+func (ch *change) Digest() string {
+	names := slices.Clone(ch.covered.Names)
+	for _, e := range ch.covered.Events {
+		names = append(names, header.Digest(e.Consumer, e.EventID))
+	}
+	slices.Sort(names)
+	return header.Digest(append(names, ch.covered.Replay, ch.covered.RunID)...)
 }
 
 // field is a value that the operator types before the preview.
@@ -106,7 +128,7 @@ func (c *console) act(ctx context.Context, p *page, a action) error {
 	}
 	var problems []string
 	if p.posted.Has("confirm") {
-		err := c.apply(ctx, fresh(), a)
+		err := c.apply(ctx, fresh(), fresh(), a)
 		if err == nil {
 			return nil
 		}
@@ -124,7 +146,9 @@ func (c *console) act(ctx context.Context, p *page, a action) error {
 	return nil
 }
 
-func (c *console) apply(ctx context.Context, ch *change, a action) error {
+// apply repeats the preview, and makes the change if that still covers what the operator has seen. An equal count is not enough: one event
+// may have left the selection, and another entered it. A script that posts only a count confirms only that, as with a command.
+func (c *console) apply(ctx context.Context, preview, ch *change, a action) error {
 	confirmed, err := strconv.Atoi(ch.page.posted.Get("confirm"))
 	switch {
 	case err != nil || confirmed < 1:
@@ -132,7 +156,13 @@ func (c *console) apply(ctx context.Context, ch *change, a action) error {
 	case ch.Reason == "":
 		return errors.New("Nothing was changed. Give a reason for the audit.")
 	}
-	ch.apply, ch.expect, ch.by.Reason = true, &confirmed, ch.Reason
+	if err := a.run(ctx, preview); err != nil {
+		return err
+	}
+	if seen := ch.page.posted; preview.Count != confirmed || seen.Has("previewed") && seen.Get("previewed") != preview.Digest() {
+		return errors.New("Nothing was changed, because the events differ from your preview. Check it again.")
+	}
+	ch.apply, ch.expect, ch.covered, ch.by.Reason = true, &confirmed, preview.covered, ch.Reason
 	defer c.cache.forget()
 	if err := a.run(ctx, ch); errors.Is(err, inbox.ErrUnexpectedCount) {
 		return fmt.Errorf("Nothing was changed, because the events differ from your preview. Check it again (%w).", err)
@@ -184,6 +214,7 @@ func (ch *change) add(eventID, note string, err error) {
 		note = "stays unchanged: " + err.Error()
 	} else {
 		ch.Count++
+		ch.covered.Names = append(ch.covered.Names, eventID)
 	}
 	if len(ch.Rows) < previewRows {
 		ch.Rows = append(ch.Rows, previewRow{eventID, note})

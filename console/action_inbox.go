@@ -88,6 +88,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		ch.Warnings = append(ch.Warnings, "This ignores the limits on age and number of replays. An event older than the dedup window can repeat an effect.")
 	}
 	if ch.apply {
+		request.ExpectDigest = ch.covered.Replay
 		job, err := c.store.BeginReplay(ctx, request, ch.by)
 		if err != nil {
 			return err
@@ -102,7 +103,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	ch.Count, ch.Errors = plan.Count, listErrors(plan.Errors)
+	ch.Count, ch.Errors, ch.covered.Replay = plan.Count, listErrors(plan.Errors), plan.Digest
 	ch.describe("dlq replay", selection, "override", override)
 	for _, part := range plan.Parts {
 		note := prose.Count(part.Count, "event")
@@ -196,16 +197,23 @@ func (c *console) assign(ctx context.Context, ch *change) error {
 }
 
 func (c *console) operate(ctx context.Context, ch *change, command string, do func(inbox.Operation) ([]inbox.Change, error), flags ...string) error {
+	if ch.apply {
+		_, err := do(inbox.Operation{Selection: inbox.Selection{Events: ch.covered.Events}, Expect: ch.expect})
+		return err
+	}
 	selection, err := ch.selection()
 	if err != nil {
 		return err
 	}
-	changes, err := do(inbox.Operation{Selection: selection, Expect: ch.expect, DryRun: !ch.apply})
+	changes, err := do(inbox.Operation{Selection: selection, DryRun: true})
 	for _, one := range changes {
 		ch.add(one.EventID, one.State+" in "+one.Consumer, one.Err)
+		if one.Err == nil {
+			ch.covered.Events = append(ch.covered.Events, one.Ref)
+		}
 	}
 	ch.describe(command, selection, flags...)
-	if err != nil || ch.apply {
+	if err != nil {
 		return err
 	}
 	counts, err := c.store.Errors(ctx, selection)

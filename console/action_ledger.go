@@ -14,13 +14,16 @@ import (
 // repairLimit is how many events one repair sends. At the default rate that takes ten seconds, which fits in a request.
 const repairLimit = 500
 
+// newestRunSQL returns the id of the run whose findings are current, or "".
+const newestRunSQL = `select coalesce((select id::text from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1), '')`
+
 func (c *console) repair(ctx context.Context, ch *change) error {
 	request := ledger.RepairRequest{RunID: ch.page.filter("run"), Limit: repairLimit, By: ch.by}
 	if ch.apply {
 		if c.config.Publisher == nil {
 			return errors.New("Nothing was sent, because this console has no publisher.")
 		}
-		request.Expect = new(int64(*ch.expect))
+		request.EventIDs, request.Expect = ch.covered.Names, new(int64(*ch.expect))
 		report, err := c.ledger.Repair(ctx, c.config.Publisher, request)
 		if err == nil && report.Sent < *request.Expect {
 			err = errors.New("the others have left the outbox")
@@ -77,10 +80,16 @@ func (c *console) explainFinding(ctx context.Context, ch *change) error {
 func (c *console) explainKind(ctx context.Context, ch *change, kind string) error {
 	request := ledger.ExplainRequest{Kind: kind, DryRun: !ch.apply, By: ch.by}
 	if ch.apply {
-		request.Expect = new(int64(*ch.expect))
+		request.ExpectRunID, request.Expect = ch.covered.RunID, new(int64(*ch.expect))
+		_, err := c.ledger.ExplainAll(ctx, request)
+		return err
+	}
+	// Only a further run adds findings, so the run and the count identify them.
+	if err := c.read(ctx, func(r *reader) { r.Row(ctx, newestRunSQL, nil, &ch.covered.RunID) }); err != nil {
+		return err
 	}
 	n, err := c.ledger.ExplainAll(ctx, request)
-	if err != nil || ch.apply {
+	if err != nil {
 		return err
 	}
 	first, err := c.ledger.Findings(ctx, "", ledger.FindingFilter{Kind: kind, State: ledger.FindingOpen, Limit: previewRows})

@@ -72,6 +72,9 @@ func (c *console) parked(do func(*outbox.Operator, context.Context, outbox.Opera
 			return err
 		}
 		op := outbox.Operation{EventIDs: ch.page.Query["event"], Matching: parkedFilter(ch.page), Expect: ch.expect, Reason: ch.by.Reason, DryRun: !ch.apply}
+		if ch.apply {
+			op.EventIDs = ch.covered.Names
+		}
 		changes, err := do(operator, ctx, op)
 		for _, one := range changes {
 			ch.add(one.EventID, "will be "+one.State, one.Err)

@@ -3,7 +3,9 @@ package console
 import (
 	"context"
 	"errors"
+	"slices"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/views/calls"
 )
@@ -19,6 +21,10 @@ func (c *console) recordCall(ctx context.Context, ch *change) error {
 		return errors.New("This link names no single unknown call. The call may have an outcome by now, or its event is being attempted again.")
 	}
 	call := found[0]
+	if ch.apply && !slices.Contains(ch.covered.Names, call.Key) {
+		return inbox.ErrUnexpectedCount
+	}
+	ch.covered.Names = []string{call.Key}
 	ch.Rows = []previewRow{{"Idempotency key", call.Key}}
 	text := ch.ask("outcome", "The outcome, as the handler's call would have returned it, usually as JSON; empty for nil", "")
 	if !ch.answered() {

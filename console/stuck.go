@@ -3,7 +3,9 @@ package console
 import (
 	"context"
 	"errors"
+	"slices"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
@@ -30,6 +32,11 @@ func (c *console) setAside(ctx context.Context, ch *change) error {
 		return errors.New("The event is stuck in several consumers. Go back and choose one.")
 	}
 	e := found[0]
+	ref := inbox.Ref{Consumer: e.Consumer, EventID: e.EventID}
+	if ch.apply && !slices.Contains(ch.covered.Events, ref) {
+		return inbox.ErrUnexpectedCount
+	}
+	ch.covered.Events = []inbox.Ref{ref}
 	ch.add(e.EventID, e.Why(), nil)
 	ch.Summary = "1 event in " + e.Consumer
 	ch.command("dlq set-aside", []string{e.EventID}, "consumer", e.Consumer)

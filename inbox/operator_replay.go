@@ -106,6 +106,9 @@ type ReplayRequest struct {
 	// Expect is the number of events that you expect to replay. If the number differs, nothing is replayed and the error is
 	// ErrUnexpectedCount. Nil accepts any number.
 	Expect *int
+	// ExpectDigest is the ReplayPlan.Digest of a plan that you have checked. If other events would be replayed now, even as many, nothing
+	// is replayed and the error is ErrUnexpectedCount. The default accepts any events.
+	ExpectDigest string
 }
 
 func (r *ReplayRequest) setDefaults() {
@@ -203,6 +206,7 @@ const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), 
 // ReplayPlan is what BeginReplay would do.
 type ReplayPlan struct {
 	Count   int           // events that would be replayed
+	Digest  string        // identifies those events, for ReplayRequest.ExpectDigest
 	Parts   []ReplayPart  // counts of all selected events
 	Refused []ReplayEvent // the first 1000 events that would be skipped
 	Errors  []ErrorCount  // the last errors of the events that would be replayed
@@ -235,7 +239,7 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 		return err
 	})
 	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
-		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count}
+		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count, &plan.Digest}
 	}, s.previewSQL(replayPlanSQL), args...)
 	if err := cmp.Or(err, counting.Wait()); err != nil {
 		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)

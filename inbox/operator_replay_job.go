@@ -67,7 +67,7 @@ type ReplayJob struct {
 // Replayer does that. Events that may not be replayed get the result "skipped" and a reason. One transaction writes the replay, its
 // events and an audit row.
 //
-// BeginReplay returns ErrUnexpectedCount if request.Expect is not met, and ErrNotFound if the selection is empty.
+// BeginReplay returns ErrUnexpectedCount if request.Expect or ExpectDigest is not met, and ErrNotFound if the selection is empty.
 func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (ReplayJob, error) {
 	request.setDefaults()
 	if err := errors.Join(request.Validate(), by.Validate()); err != nil {
@@ -86,13 +86,16 @@ func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (
 		// The first part of the statement selects the dead letters, and the second stores them as the events of the job.
 		freeze := s.filtered(replayPickSQL+replayFreezeSQL, StateDead)
 		var picked, count int // the selected events, and those of them that are not refused
+		var digest string
 		row := tx.QueryRowContext(ctx, freeze, append(request.arguments(), id)...)
-		if err := row.Scan(&picked, &count); err != nil {
+		if err := row.Scan(&picked, &count, &digest); err != nil {
 			return err
 		}
 		switch {
 		case request.Expect != nil && *request.Expect != count:
 			return fmt.Errorf("%w: %d would be replayed, not %d", ErrUnexpectedCount, count, *request.Expect)
+		case request.ExpectDigest != "" && request.ExpectDigest != digest:
+			return fmt.Errorf("%w: other events would be replayed than were planned", ErrUnexpectedCount)
 		case picked == 0:
 			return ErrNotFound
 		}

@@ -136,3 +136,16 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 		require.ErrorContains(t, err, field)
 	}
 }
+
+func TestAReplayOfAPlanIsRefusedIfAsManyOtherEventsMatch(t *testing.T) {
+	t.Parallel()
+	store, _ := newStore(t)
+	bury(t, store, paid("seen"))
+	plan, err := store.PlanReplay(t.Context(), inbox.ReplayRequest{})
+	require.NoError(t, err)
+	_, err = store.Discard(t.Context(), inbox.Operation{}, operator)
+	require.NoError(t, err)
+	bury(t, store, paid("unseen"))
+	_, err = store.BeginReplay(t.Context(), inbox.ReplayRequest{Expect: &plan.Count, ExpectDigest: plan.Digest}, operator)
+	require.ErrorIs(t, err, inbox.ErrUnexpectedCount)
+}

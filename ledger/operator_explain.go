@@ -37,6 +37,9 @@ type ExplainRequest struct {
 	// Expect is the number of findings you expect. If it differs, ExplainAll explains none and returns inbox.ErrUnexpectedCount. Nil
 	// accepts any number.
 	Expect *int64
+	// ExpectRunID is the run whose findings you have seen. If another run is the newest that is done, ExplainAll explains none and returns
+	// inbox.ErrUnexpectedCount. The default accepts any run.
+	ExpectRunID string
 	// DryRun only counts.
 	DryRun bool
 	// By is required, except in a dry run.
@@ -90,12 +93,15 @@ func (l *Ledger) storeExplanations(ctx context.Context, request ExplainRequest, 
 		if err := l.lockHistory(ctx, tx); err != nil {
 			return err
 		}
-		err := tx.QueryRowContext(ctx, l.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n)
+		var runID string
+		err := tx.QueryRowContext(ctx, l.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n, &runID)
 		switch {
 		case err != nil:
 			return err
 		case request.Expect != nil && *request.Expect != n && !request.DryRun:
 			return fmt.Errorf("%w: %d findings, not %d", inbox.ErrUnexpectedCount, n, *request.Expect)
+		case request.ExpectRunID != "" && request.ExpectRunID != runID:
+			return fmt.Errorf("%w: run %s is no longer the newest", inbox.ErrUnexpectedCount, request.ExpectRunID)
 		case n == 0:
 			return ErrNotFound
 		}

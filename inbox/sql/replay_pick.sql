@@ -1,7 +1,7 @@
 -- Selects the events for a replay, each with its reason for refusal, if any. Other statements start with this text.
 -- $1 to $11: see filter.sql. $12 consumers, $13 event_ids of named events; $14 whether the filter picks, too; $15 dedup window in ms,
 -- $16 most replays of one event, $17 whether these two are overridden.
--- Rows: consumer, event_id, topic, state, deaths, place, kafka_offset, fingerprint, last_error, refusal.
+-- Rows: consumer, event_id, topic, state, deaths, place, kafka_offset, fingerprint, last_error, digest, refusal.
 -- Index: inbox_pkey, inbox_dead_idx.
 with found as (
   select u.consumer, u.event_id, i.topic, i.state, i.deaths, i.replays, i.created_at, i.kafka_offset, i.fingerprint, i.last_error
@@ -14,6 +14,7 @@ with found as (
 ), picked as (
   select consumer, event_id, coalesce(topic, '') as topic, coalesce(state, '') as state, coalesce(deaths, 0) as deaths,
          created_at as place, kafka_offset, fingerprint, last_error,
+         hashtextextended(consumer || chr(10) || event_id, 0) as digest, -- their sum identifies a selection
          case when state is null then 'unknown'
               when state <> 'dead' then 'not dead'
               when $17::boolean then null
