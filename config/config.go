@@ -139,14 +139,13 @@ type Objective struct {
 
 // Console says where "run --roles console" listens and who may use it.
 type Console struct {
-	Listen         string // host:port; only a loopback address needs no password
+	Listen         string // host:port
 	Password       string // of operators
 	ViewerPassword string
 	HidePayloads   bool // from viewers
 
-	Environment     string // the name on every page; "" = the database's name
-	ReadOnly        bool   // every user is a viewer, so no password is needed
-	RefuseForwarded bool   // without a password, refuse requests that have a proxy's headers
+	Environment string // the name on every page; "" = the database's name
+	ReadOnly    bool   // every user is a viewer, so no password is needed
 
 	// UserHeader is the header in which a proxy names the user. Only TrustedProxies may then connect.
 	UserHeader     string

@@ -34,7 +34,7 @@ func networks(value any) string {
 func (c Console) problems() []Problem {
 	switch {
 	case c.Password == "" && c.ViewerPassword == "" && c.UserHeader == "" && !c.ReadOnly && !usertext.Loopback(c.Listen):
-		return []Problem{{Key: "console.listen", Remedy: "other machines can reach this address: set MILLRACE_CONSOLE_PASSWORD, or use 127.0.0.1"}}
+		return []Problem{{Key: "console.listen", Remedy: "other machines can reach this address: set MILLRACE_CONSOLE_PASSWORD"}}
 	case c.Password != "" && c.Password == c.ViewerPassword:
 		return []Problem{{Key: "console.viewer_password", Remedy: "use another password than console.password, or viewers are operators"}}
 	case c.HidePayloads && c.ViewerPassword == "" && !c.ReadOnly:
@@ -43,8 +43,6 @@ func (c Console) problems() []Problem {
 		return []Problem{{Key: "console.user_header", Remedy: "any client can send a header: set console.trusted_proxies to the proxy's address"}}
 	case c.UserHeader == "" && c.TrustedProxies != "":
 		return []Problem{{Key: "console.trusted_proxies", Remedy: "they are trusted only to name the user: set console.user_header"}}
-	case c.UserHeader != "" && c.RefuseForwarded:
-		return []Problem{{Key: "console.refuse_forwarded", Remedy: "console.user_header needs a proxy: remove one of the two"}}
 	}
 	return nil
 }

@@ -111,7 +111,6 @@ var keys = []key{
 	{name: "console.hide_payloads", initial: false, target: func(c *Config) any { return &c.Console.HidePayloads }},
 	{name: "console.environment", initial: "", target: func(c *Config) any { return &c.Console.Environment }},
 	{name: "console.read_only", initial: false, target: func(c *Config) any { return &c.Console.ReadOnly }},
-	{name: "console.refuse_forwarded", initial: false, target: func(c *Config) any { return &c.Console.RefuseForwarded }},
 	{name: "console.user_header", initial: "", target: func(c *Config) any { return &c.Console.UserHeader }, check: headerName},
 	{name: "console.trusted_proxies", initial: "", target: func(c *Config) any { return &c.Console.TrustedProxies }, check: networks},
 

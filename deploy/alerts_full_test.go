@@ -138,7 +138,7 @@ func (l *live) role(role string, purpose migrations.Purpose) *process {
 	l.t.Helper()
 	return start(l.t, "millrace", node{[]any{"run", "--roles", role}}, []string{
 		"MILLRACE_DATABASE_URL=" + testkit.As(l.t, l.dsn, purpose), "MILLRACE_KAFKA_BROKERS=" + l.kafka.Brokers()[0],
-		"MILLRACE_KAFKA_CREATE_TOPICS=true", sweepOften,
+		"MILLRACE_KAFKA_CREATE_TOPICS=true", "MILLRACE_CONSOLE_READ_ONLY=true", sweepOften,
 	})
 }
 

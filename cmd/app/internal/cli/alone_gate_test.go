@@ -50,8 +50,8 @@ func awaitTrue(t *testing.T, db *sql.DB, query string) {
 
 func startConsole(t *testing.T, environment []string) *relay {
 	t.Helper()
-	console := startRelayWith(t, environment, "--roles", "console,replay", "--console-listen", "127.0.0.1:0")
-	console.base = regexp.MustCompile(`Console is open.*(http://[\d.:]+)/`).FindStringSubmatch(console.text())[1]
+	console := startRelayWith(t, append(environment, "MILLRACE_CONSOLE_PASSWORD=operator-example"), "--roles", "console,replay", "--console-listen", "127.0.0.1:0")
+	console.base = "http://ann:operator-example@" + regexp.MustCompile(`Console is open.*http://([\d.:]+)/`).FindStringSubmatch(console.text())[1]
 	return console
 }
 

@@ -73,7 +73,7 @@ func TestCommandsKnowThePeersAndShowNoPassword(t *testing.T) {
 	require.Equal(t, "[{billing 1}]", fmt.Sprint(lag.Groups))
 	require.Equal(t, statuses, lag.Peers)
 
-	served := startRelayWith(t, environment, "--roles", "console,reconcile", "--console-listen", "127.0.0.1:0", "--log-level", "trace")
+	served := startRelayWith(t, append(environment, "MILLRACE_CONSOLE_READ_ONLY=true"), "--roles", "console,reconcile", "--console-listen", "127.0.0.1:0", "--log-level", "trace")
 	open := regexp.MustCompile(`Console is open.*(http://[\d.:]+)/`)
 	require.Eventually(t, func() bool {
 		return open.MatchString(served.text()) && testkit.Scan[bool](t, shop, "select exists (select from millrace.ledger_run where state = 'done')")

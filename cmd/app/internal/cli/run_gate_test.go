@@ -149,6 +149,13 @@ func TestRunRelaysAndTellsHowItIsDoing(t *testing.T) {
 	require.NotContains(t, r.text(), dsn)
 }
 
+func TestRunRefusesAConsoleWithoutALoginAlsoOnLoopback(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	refusal := operate(t, dsn)(2, "run", "--roles", "console", "--console-listen", "127.0.0.1:0", "--listen", "127.0.0.1:0").stderr
+	require.Contains(t, refusal, "set MILLRACE_CONSOLE_PASSWORD")
+}
+
 func TestRunServesTheConsoleAndAuditsItsActions(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

@@ -37,8 +37,10 @@ func newLogin(settings config.Console, localUser string, logger watermill.Logger
 	return l, err
 }
 
-// unguarded reports whether every request that reaches the listener may make changes.
-func (l *login) unguarded() bool { return l.passwords == nil && l.UserHeader == "" && !l.ReadOnly }
+// Unguarded reports whether every request that reaches the listener may make changes. Only dev and demo serve such a console.
+func Unguarded(c config.Console) bool {
+	return c.Password == "" && c.ViewerPassword == "" && c.UserHeader == "" && !c.ReadOnly
+}
 
 type userKey struct{}
 
@@ -88,12 +90,10 @@ func (l *login) identify(w http.ResponseWriter, r *http.Request) (user console.U
 	return user, refused
 }
 
-var errForwarded = errors.New("set MILLRACE_CONSOLE_PASSWORD, or one of console.user_header, console.read_only and console.refuse_forwarded")
+var errForwarded = errors.New("set MILLRACE_CONSOLE_PASSWORD, console.user_header or console.read_only")
 
 func (l *login) checkWithoutPassword(r *http.Request) *refusal {
-	if header := forwardingHeader(r); header != "" && l.RefuseForwarded {
-		return &refusal{http.StatusForbidden, "This console has no password, so it refuses requests through a proxy. Set MILLRACE_CONSOLE_PASSWORD."}
-	} else if header != "" && l.unguarded() {
+	if header := forwardingHeader(r); header != "" && Unguarded(l.Console) {
 		l.forwarded.Do(func() {
 			l.logger.Error("A proxy forwards requests to a console without a password: all its clients are operators", errForwarded,
 				watermill.LogFields{"header": header})

@@ -51,7 +51,7 @@ func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages conso
 	}()
 	url := "http://" + listener.Addr().String() + "/"
 	pages.Logger.Info("Console is open", watermill.LogFields{"url": url})
-	if l.unguarded() {
+	if Unguarded(l.Console) {
 		pages.Logger.Info("The console has no password. Put no proxy in front of it: the proxy's clients would all be operators", nil)
 	}
 	err = work(context.WithValue(working, urlKey{}, url))

@@ -103,7 +103,7 @@ func basic(password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte("ann:"+password))
 }
 
-func TestAProxyWithoutAPasswordIsReportedOrRefused(t *testing.T) {
+func TestAProxyWithoutAPasswordIsReported(t *testing.T) {
 	db := testkit.Migrated(t)
 	serve(t, db, config.Console{}, func(c client) {
 		require.Contains(t, c.logger.Captured()[watermill.InfoLogLevel][1].Msg, "no password")
@@ -113,12 +113,6 @@ func TestAProxyWithoutAPasswordIsReportedOrRefused(t *testing.T) {
 			require.Regexp(t, "^200", c.get("outbox-pause", "X-Forwarded-For", "192.0.2.1"))
 		}
 		require.Len(t, c.errors(), 1)
-	})
-	serve(t, db, config.Console{RefuseForwarded: true}, func(c client) {
-		require.Regexp(t, "^200", c.get("audit"))
-		for _, header := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "X-Real-IP", "Via"} {
-			require.Regexp(t, "^403", c.get("audit", header, "x"), header)
-		}
 	})
 	serve(t, db, config.Console{ReadOnly: true, Environment: "staging"}, func(c client) {
 		require.Regexp(t, "(?s)^200.*<title>Audit · staging", c.get("audit", "X-Forwarded-For", "192.0.2.1"))
@@ -169,11 +163,10 @@ func TestSettingsThatWouldNotProtectAreRefused(t *testing.T) {
 	for settings, problem := range map[string]string{
 		"LISTEN=:8480 READ_ONLY=true HIDE_PAYLOADS=true":                 "",
 		"LISTEN=:8480 USER_HEADER=X-User TRUSTED_PROXIES=10.0.0.0/8,::1": "",
-		"USER_HEADER=X-User":                                                "set console.trusted_proxies",
-		"TRUSTED_PROXIES=10.0.0.1":                                          "set console.user_header",
-		"USER_HEADER=X-User TRUSTED_PROXIES=proxy.example":                  "must be an IP address",
-		"USER_HEADER=X-User: TRUSTED_PROXIES=10.0.0.1":                      "name of a header",
-		"USER_HEADER=X-User TRUSTED_PROXIES=10.0.0.1 REFUSE_FORWARDED=true": "needs a proxy",
+		"USER_HEADER=X-User":                               "set console.trusted_proxies",
+		"TRUSTED_PROXIES=10.0.0.1":                         "set console.user_header",
+		"USER_HEADER=X-User TRUSTED_PROXIES=proxy.example": "must be an IP address",
+		"USER_HEADER=X-User: TRUSTED_PROXIES=10.0.0.1":     "name of a header",
 	} {
 		_, _, err := config.Load(config.Sources{Environment: strings.Fields(strings.ReplaceAll(" "+settings, " ", " MILLRACE_CONSOLE_"))})
 		if problem == "" {
