@@ -223,6 +223,16 @@ func (a *archives) erase(ctx context.Context, ids []string) (lines int64, rewrit
 	return lines, rewritten, errors.Join(append(errs, ctx.Err())...)
 }
 
+// missing returns an error for each directory that this machine lacks.
+func (a *archives) missing() (errs []error) {
+	for _, dir := range a.dirs {
+		if _, err := os.Stat(dir); err != nil {
+			errs = append(errs, fmt.Errorf(`%s does not exist here. If another machine has it, erase there too. If it is gone, run "millrace retention forget-archive".`, dir))
+		}
+	}
+	return errs
+}
+
 func (a *archives) unreadable() error {
 	var errs []error
 	for _, path := range slices.Sorted(maps.Keys(a.searched)) {

@@ -77,9 +77,21 @@ func TestTheCleanersArchiveIsFoundWithoutBeingNamedAndAMissingOneIsReported(t *t
 	request, absent := customer, filepath.Join(r.dir, "absent")
 	request.Archives = []string{absent}
 	report, err := erasure.Erase(t.Context(), r.eraser, request, by)
-	require.NoError(t, err)
+	require.ErrorIs(t, err, erasure.ErrIncomplete)
 	require.Empty(t, r.holders(secret))
 	require.Contains(t, fmt.Sprint(report.Remains), absent+" does not exist here")
+}
+
+func TestAnArchiveWithoutFilesIsNotMissing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	cleaner, err := retention.NewCleaner(r.db, retention.Config{Archive: filepath.Join(t.TempDir(), "unused")}, nil)
+	require.NoError(t, err)
+	_, err = cleaner.Clean(t.Context())
+	require.NoError(t, err)
+	r.write("e", "42", secret)
+	r.send()
+	r.erase(customer)
 }
 
 func TestAnArchiveOutlivesItsCleanerUntilAPersonSaysThatItIsGone(t *testing.T) {

@@ -3,7 +3,6 @@ package erasure
 import (
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 )
 
@@ -19,7 +18,7 @@ type Report struct {
 	Files []string `json:"files"`
 	// Open lists the events that needed Request.Discard.
 	Open []Open `json:"open"`
-	// Withheld counts, by consumer, the sent events that it had yet to handle and now skips.
+	// Withheld counts, by consumer, the sent events that it had yet to handle. They need Request.Discard, and it then skips them.
 	Withheld map[string]int64 `json:"withheld"`
 	// Remains lists the places that Erase cannot reach.
 	Remains []Remainder `json:"remains"`
@@ -112,11 +111,8 @@ func (e *erasing) unsearched() (remains []Remainder) {
 	if len(e.archives.dirs) == 0 {
 		return []Remainder{{Where: "archives", Detail: "No archive was searched."}}
 	}
-	for _, dir := range e.archives.dirs {
-		if _, err := os.Stat(dir); err != nil {
-			remains = append(remains, Remainder{Where: "archives", Detail: dir + " does not exist here. If another machine has it, erase there too. " +
-				`If it is gone, run "millrace retention forget-archive".`})
-		}
+	for _, err := range e.archives.missing() {
+		remains = append(remains, Remainder{Where: "archives", Detail: err.Error()})
 	}
 	if err := e.archives.unreadable(); err != nil {
 		remains = append(remains, Remainder{Where: "archives", Detail: err.Error()})

@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -87,6 +88,11 @@ func (p *pass) introduce(ctx context.Context) error {
 	}
 	if _, err := postgres.Exec(ctx, p.db, p.query(cleanerRecordSQL), string(settings), p.name, remembered.Milliseconds()); err != nil {
 		return fmt.Errorf("record the settings: %w", err)
+	}
+	if p.policy.Archive != "" { // the database names it from now on, and an erasure is incomplete if it is missing
+		if err := os.MkdirAll(p.policy.Archive, 0o700); err != nil {
+			return fmt.Errorf("archive: %w", err)
+		}
 	}
 	return p.measure(ctx)
 }

@@ -186,6 +186,7 @@ func TestAnErasureClearsTheErrorOfAForeignStuckEventForGood(t *testing.T) {
 	require.Len(t, w.after(5*time.Second), 4)
 	eraser := testkit.Open(t, "postgres", testkit.As(t, w.dsn, migrations.Erasure))
 	for _, request := range []erasure.Request{{EventIDs: []string{"e1", "taken"}}, {AggregateType: "customer", AggregateID: "42"}} {
+		request.Discard = true // a stuck event is unhandled
 		_, err := erasure.Erase(t.Context(), eraser, request, onCall)
 		require.NoError(t, err)
 	}
