@@ -89,7 +89,7 @@ func TestErasedEventsAreNoLosses(t *testing.T) {
 	s.moveCursor("returns", 0)
 	s.retire("returns")
 	s.deliver("a")
-	erased, err := erasure.Erase(t.Context(), s.db, erasure.Request{EventIDs: []string{"a-v1"}}, by)
+	erased, err := erasure.Erase(t.Context(), s.db, erasure.Request{EventIDs: []string{"a-v1"}, Discard: true}, by)
 	require.NoError(t, err)
 	for _, remainder := range erased.Remains {
 		require.NotEqual(t, "kafka", remainder.Where)
