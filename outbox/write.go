@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
@@ -72,6 +73,7 @@ type writer struct {
 	config PublisherConfig
 	logger watermill.LoggerAdapter
 	closed atomic.Bool
+	owner  home.Homed // nil for a Publisher
 }
 
 func newWriter(config PublisherConfig, logger watermill.LoggerAdapter) (*writer, error) {
@@ -183,6 +185,9 @@ func (w *writer) each(tx txcontext.Tx, topic string, messages []*message.Message
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
 	w.checkVersions(all.rows)
+	if w.owner != nil {
+		home.NoteWrite(w.owner, topic)
+	}
 	ctx := messages[0].Context()
 	parts := []insertion{all}
 	if !postgres.IsAutocommit(tx) { // without a transaction, two statements would not be atomic

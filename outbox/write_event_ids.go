@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -38,6 +39,9 @@ func WithEventIDs(publisher message.Publisher) message.Publisher {
 }
 
 type identifyingPublisher struct{ message.Publisher }
+
+// String lets a consumer see which publisher a handler's returned messages are meant for.
+func (p *identifyingPublisher) String() string { return home.NameOf(p.Publisher) }
 
 func (p *identifyingPublisher) Publish(topic string, messages ...*message.Message) error {
 	identified := slices.Clone(messages)

@@ -17,7 +17,7 @@ import (
 type lenientWriter struct{ of *ContextPublisher }
 
 func (l lenientWriter) Write(topic string, messages []*message.Message) error {
-	tx, err := l.of.txFor(topic, messages)
+	tx, err := l.of.txFor(messages)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (l lenientWriter) Write(topic string, messages []*message.Message) error {
 }
 
 func (l lenientWriter) WriteUntilConflict(topic string, messages []*message.Message, unindexed bool) (written int, storedID string, err error) {
-	tx, err := l.of.txFor(topic, messages)
+	tx, err := l.of.txFor(messages)
 	if err != nil {
 		return 0, "", err
 	}

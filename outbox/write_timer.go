@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
@@ -104,6 +105,9 @@ func (p *ContextPublisher) timers(ctx context.Context, problems ...error) (timer
 	tx := txcontext.From(ctx)
 	if !tx.Exists() {
 		return timers.Table{}, txcontext.Missing(ctx, fmt.Errorf("%w in the context", ErrNoTx))
+	}
+	if err := home.Check(ctx, p, tx); err != nil {
+		return timers.Table{}, err
 	}
 	return timers.Table{Tx: tx, Schema: p.writer.config.Schema}, event.Permanent(errors.Join(problems...))
 }

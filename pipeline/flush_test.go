@@ -2,9 +2,12 @@ package pipeline_test
 
 import (
 	"context"
+	"crypto/rand"
+	"database/sql"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -39,4 +42,29 @@ func TestFlushWaitsForNoLaterOrDelayedEvent(t *testing.T) {
 	s.publish("orders", event.New("due", nil, event.DeliverAt(time.Now().Add(time.Hour))))
 	testkit.Run(t, s)
 	require.NoError(t, within(t, "Flush", func() error { return s.Flush(t.Context()) }))
+}
+
+func TestFlushReportsARefusedEventOnlyToThePipelineThatWroteItsTopic(t *testing.T) {
+	t.Parallel()
+	for name, publisher := range map[string]func(*sender) message.Publisher{
+		"Publisher": func(s *sender) message.Publisher { return s.Publisher() },
+		"Outbox":    func(s *sender) message.Publisher { return s.Outbox() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			topic := testkit.Topic(t, 1)
+			testkit.AlterTopic(t, testkit.Kafka(t), topic, "max.message.bytes", "10000")
+			job := newSender(t, pipeline.Config{})
+			neighbour := newSenderOn(t, job.db, pipeline.Config{ConsumeOnly: true})
+			neighbour.publish(testkit.Topic(t, 1), event.New("small", nil))
+			large := make([]byte, 50_000)
+			_, _ = rand.Read(large) // it never fails; compression would shrink other bytes
+			require.NoError(t, job.JoinTx(t.Context(), func(ctx context.Context, tx *sql.Tx) error {
+				return publisher(job).Publish(topic, event.InTx(ctx, event.New("large", large), tx))
+			}))
+			testkit.Run(t, job)
+			require.ErrorContains(t, within(t, "Flush", func() error { return job.Flush(t.Context()) }), topic)
+			require.NoError(t, within(t, "Flush", func() error { return neighbour.Flush(t.Context()) }))
+		})
+	}
 }

@@ -104,8 +104,36 @@ func TestADecoratorsCopyForAnotherTopicCommitsByItself(t *testing.T) {
 	for _, way := range []string{"outbox", "pgxtx"} {
 		p := openOnKafka(t)
 		tx := beginWith(t, way, p, auditing{p.Publisher()})
-		require.NoError(t, tx.Publish("orders", plain(t.Context(), "order")), way)
+		for range 2 { // only the first copy is held
+			require.NoError(t, tx.Publish("orders", plain(t.Context(), "order")), way)
+		}
 		require.NoError(t, tx.rollback())
-		require.Equal(t, []string{"audit"}, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"), way)
+		require.Equal(t, []string{"audit", "audit"}, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"), way)
 	}
+}
+
+// renaming is a decorator that publishes a copy to another topic instead of the message.
+type renaming struct {
+	message.Publisher
+	clone func(*message.Message) *message.Message
+}
+
+func (p renaming) Publish(topic string, messages ...*message.Message) error {
+	return p.Publisher.Publish("eu."+topic, p.clone(messages[0]))
+}
+
+func TestARenamedEventNeverOutlivesTheTransactionOfWithTx(t *testing.T) {
+	t.Parallel()
+	p := openOnKafka(t)
+	for _, way := range []string{"outbox", "pgxtx"} {
+		tx := beginWith(t, way, p, renaming{p.Publisher(), (*message.Message).Copy})
+		err := tx.Publish("orders", plain(t.Context(), "order"))
+		require.NoError(t, tx.rollback())
+		require.Empty(testkit.Promise(t), testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"), way)
+		require.ErrorIs(t, err, outbox.ErrNoTx, way)
+	}
+	tx := beginWith(t, "outbox", p, renaming{p.Publisher(), (*message.Message).CopyWithContext})
+	require.NoError(t, tx.Publish("orders", plain(t.Context(), "order")))
+	require.NoError(t, tx.commit())
+	require.Equal(t, []string{"eu.orders"}, testkit.Column[string](t, p.DB(), "select topic from millrace.outbox"))
 }

@@ -35,9 +35,11 @@ type ownCommit struct {
 	*Publisher
 	topic    string
 	messages []*message.Message
+	earlier  []string // for each message, the id of an earlier Publish whose outcome is unknown, or ""
 
 	session postgres.Autocommit // stands in for a transaction in the drafts' contexts; each of its statements commits by itself
 	drafts  []*draft            // nil if the messages need a transaction; they keep their ids from try to try
+	latest  []*draft            // those of the latest write, in one statement or in a transaction
 
 	connected bool // at least one try has got a connection for the write; explain uses this to name the cause of a timeout
 	doubtful  bool // a statement has failed, but it may have committed, or may still commit
@@ -51,7 +53,7 @@ type ownCommit struct {
 func (p *Publisher) commit(topic string, messages []*message.Message) error {
 	ctx, cancel := context.WithTimeout(txcontext.Without(context.WithoutCancel(messages[0].Context())), postgres.SettleTimeout)
 	defer cancel()
-	c := &ownCommit{Publisher: p, topic: topic, messages: messages}
+	c := &ownCommit{Publisher: p, topic: topic, messages: messages, earlier: p.doubts.take(topic, messages)}
 	c.drafts = c.forOneStatement(txcontext.With(ctx, txcontext.Tx{Native: &c.session}))
 	for tries := 1; ; tries++ {
 		err := backoff.Retry(ctx, func() (again bool, err error) {
@@ -62,9 +64,30 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 			return nil
 		}
 		if tries == maxTries || !failure.IsInfrastructure(err) || errors.Is(err, outbox.ErrOutcomeUnknown) || p.isAway(ctx) {
-			return c.explain(ctx, err)
+			err = c.explain(ctx, err)
+			c.keepDoubts(errors.Is(err, outbox.ErrOutcomeUnknown))
+			return err
 		}
 	}
+}
+
+// keepDoubts saves the ids that a repeat of this failed Publish needs. Even a certain failure proves nothing about an earlier Publish.
+func (c *ownCommit) keepDoubts(unknown bool) {
+	for i, id := range c.earlier {
+		if unknown {
+			id = c.latest[i].id()
+		}
+		if id != "" {
+			c.doubts.keep(c.topic, c.messages[i], id)
+		}
+	}
+}
+
+// draftOf returns a fresh draft of a message, in the transaction of ctx.
+func (c *ownCommit) draftOf(ctx context.Context, index int) *draft {
+	d := newDraft(copyInto(ctx, c.messages[index]))
+	d.earlier = c.earlier[index]
+	return d
 }
 
 // isAway closes the pool's broken connections, and reports whether the database is unreachable or read-only. Another try would then be
@@ -86,8 +109,8 @@ func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 		return nil
 	}
 	bytes := 0
-	for _, msg := range c.messages {
-		d := newDraft(copyInto(ctx, msg))
+	for i := range c.messages {
+		d := c.draftOf(ctx, i)
 		if _, linked := d.Metadata[header.PoisonedIDKey]; linked || header.WasPoisoned(d.Metadata) {
 			return nil
 		}
@@ -137,11 +160,11 @@ func (p *Publisher) askPool(ctx context.Context) error {
 // inTransaction writes the messages in the transaction that ctx carries. Each call starts from fresh copies, and so makes new random ids.
 func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 	c.connected = true
-	copies := make([]*message.Message, len(c.messages))
-	for i, msg := range c.messages {
-		copies[i] = copyInto(ctx, msg)
+	c.latest = make([]*draft, len(c.messages))
+	for i := range c.messages {
+		c.latest[i] = c.draftOf(ctx, i)
 	}
-	return postgres.MarkLost(c.write(c.topic, copies))
+	return postgres.MarkLost(c.write(c.topic, c.latest))
 }
 
 // inOneStatement writes the drafts with an INSERT that commits by itself. The outbox's trigger makes the commit durable.
@@ -149,6 +172,7 @@ func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 // It is safe to repeat, even while the server still runs an earlier try, because all tries use the same ids. The primary key makes the
 // slower INSERT wait for the faster one, and refuses the slower one if the faster one commits.
 func (c *ownCommit) inOneStatement(ctx context.Context) error {
+	c.latest = c.drafts
 	if err := c.place(c.topic, c.drafts...); err != nil {
 		return err
 	}

@@ -42,15 +42,17 @@ type draft struct {
 	unindexed bool
 	placed    bool   // place has made sure that the id belongs to the topic's shard (order.go)
 	original  string // for a poison copy, the event_id of the event that failed first (poison.go); otherwise ""
+	earlier   string // the id that renew must use next, because a Publish with an unknown outcome has used it (doubts.go)
 }
 
 // origin says where a draft's event_id is from.
 type origin int
 
 const (
-	random  origin = iota // made by renew, so no other event has it
-	derived               // computed from the event that is being handled, so a repeated handling gives the same id
-	chosen                // set by the caller
+	random   origin = iota // made by renew, so no other event has it
+	derived                // computed from the event that is being handled, so a repeated handling gives the same id
+	chosen                 // set by the caller
+	repeated               // from an earlier Publish of this message, which may have committed
 )
 
 // newDraft wraps msg, which must be a copy, because it is changed. The id counts as chosen until identify has examined it.
@@ -63,12 +65,10 @@ func newDraft(msg *message.Message) *draft {
 
 func (d *draft) id() string { return d.Metadata[event.IDKey] }
 
-// write gives the messages their ids and inserts them. They must all carry the same transaction, and must be copies of the caller's
-// messages, because write changes them.
-func (p *Publisher) write(topic string, copies []*message.Message) error {
-	drafts := make([]*draft, 0, len(copies))
-	for _, msg := range copies {
-		d := newDraft(msg)
+// write gives the drafts their ids and inserts them. They must all carry the same transaction.
+func (p *Publisher) write(topic string, all []*draft) error {
+	drafts := make([]*draft, 0, len(all))
+	for _, d := range all {
 		erased, err := p.findOriginal(d)
 		if err != nil {
 			return fmt.Errorf("look up the original of a poison message: %w", err)
@@ -128,11 +128,14 @@ func (p *Publisher) identify(topic string, d *draft) {
 	}
 }
 
-// renew gives the draft a random id. Consumers recognise a dead-letter record by the prefix of its id, so a dead-letter record keeps this
-// prefix.
+// renew gives the draft a random id, or the one that it had in an earlier Publish. Consumers recognise a dead-letter record by the prefix
+// of its id, so a dead-letter record keeps this prefix.
 func (d *draft) renew() {
 	d.Metadata[event.IDKey], d.origin, d.placed = delivery.DeadLetterPrefix(d.Metadata)+header.AssignID(), random, false
 	d.link()
+	if d.earlier != "" {
+		d.Metadata[event.IDKey], d.origin, d.placed, d.earlier = d.earlier, repeated, true, ""
+	}
 }
 
 // replaceID gives the draft a random id, because the caller's id is invalid or belongs to another event. The caller's id stays in the
@@ -234,7 +237,7 @@ func (p *Publisher) resolve(topic string, d *draft, storedID string) (isCopy boo
 	}
 	// A message of PoisonQueue never counts as a duplicate. Its id came from a subscriber, and was not chosen by the caller. One event
 	// can fail in several handlers, or several times, and each failure needs its own message.
-	if header.FailedOn(d.Metadata) != "" {
+	if header.FailedOn(d.Metadata) != "" && d.origin != repeated {
 		d.renew()
 		return false, p.place(topic, d)
 	}

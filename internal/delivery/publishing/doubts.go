@@ -1,0 +1,90 @@
+package publishing
+
+// After outbox.ErrOutcomeUnknown, a caller can only publish its message again. With a new random id, that would be a second event whenever
+// the first has committed. So the Publisher remembers the id, and gives it to the repeat. The outbox's primary key then admits only one.
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
+)
+
+// doubtLifetime is how long after its last failure a message counts as a repeat. It frees the ids of callers that have given up.
+const doubtLifetime = time.Hour
+
+// doubts has the ids of the events that may have committed. It is safe for concurrent use.
+type doubts struct {
+	mu sync.Mutex
+	of map[string][]*doubt // by fingerprint; equal messages are separate events, so each has its own doubt
+}
+
+type doubt struct {
+	id     string
+	expiry *time.Timer
+}
+
+// take returns the id of each message that is a repeat, and "" for the others. It forgets these ids, so that each serves one repeat.
+func (d *doubts) take(topic string, messages []*message.Message) []string {
+	ids := make([]string, len(messages))
+	if d.isEmpty() {
+		return ids
+	}
+	for i, msg := range messages {
+		key := fingerprint(topic, msg)
+		d.mu.Lock()
+		if waiting := d.of[key]; len(waiting) > 0 {
+			ids[i] = waiting[0].id
+			d.forget(key, waiting[0])
+		}
+		d.mu.Unlock()
+	}
+	return ids
+}
+
+func (d *doubts) isEmpty() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.of) == 0
+}
+
+// keep remembers the id of a message for its repeat.
+func (d *doubts) keep(topic string, msg *message.Message, id string) {
+	key, kept := fingerprint(topic, msg), &doubt{id: id}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.of == nil {
+		d.of = map[string][]*doubt{}
+	}
+	d.of[key] = append(d.of[key], kept)
+	kept.expiry = time.AfterFunc(doubtLifetime, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.forget(key, kept)
+	})
+}
+
+// forget needs mu.
+func (d *doubts) forget(key string, gone *doubt) {
+	gone.expiry.Stop()
+	if d.of[key] = slices.DeleteFunc(d.of[key], func(other *doubt) bool { return other == gone }); len(d.of[key]) == 0 {
+		delete(d.of, key)
+	}
+}
+
+// fingerprint is equal for a message and its repeat. A pointer would not do, because decorators copy messages, and neither would the UUID,
+// which different messages may share. A tracing decorator gives each call another trace context.
+func fingerprint(topic string, msg *message.Message) string {
+	parts := []string{topic, msg.UUID, string(msg.Payload)}
+	for _, key := range slices.Sorted(maps.Keys(msg.Metadata)) {
+		if key != event.TraceparentKey && key != event.TracestateKey {
+			parts = append(parts, key, msg.Metadata[key])
+		}
+	}
+	return header.Digest(parts...)
+}
