@@ -115,17 +115,16 @@ func TestARefusedCallFailsItsEventThoughTheHandlerIgnoresIt(t *testing.T) {
 	})
 }
 
-func TestWhatIsQueuedHasTimeWhenTheHandlersIsUp(t *testing.T) {
+func TestWhatIsQueuedAfterTheHandlersTimeIsNotInserted(t *testing.T) {
 	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newQueueRig(t, driver, inbox.BatchConfig{})
-		outcome, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{HandlerTimeout: time.Millisecond}, func(ctx context.Context, _ *sql.Tx) error {
+		_, err := r.store.Once(t.Context(), paid("e-1"), inbox.Limits{HandlerTimeout: time.Millisecond}, func(ctx context.Context, _ *sql.Tx) error {
 			<-ctx.Done()
 			return event.QueueInsert(ctx, laterSQL, "a", 1)
 		})
-		require.NoError(t, err)
-		require.Equal(t, inbox.Applied, outcome)
-		require.Equal(t, 1, r.later())
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Zero(t, r.later())
 	})
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/millrace-go/millrace/middleware"
 )
 
-func TestDedupNamesItsTimeLimitAndLogsALateSuccessOnce(t *testing.T) {
+func TestDedupNamesItsTimeLimitAndRollsBackALateSuccess(t *testing.T) {
 	t.Parallel()
 	db, log := testkit.Migrated(t), watermill.NewCaptureLogger()
 	outlast := func(consumer string, result error) error {
@@ -34,13 +34,10 @@ func TestDedupNamesItsTimeLimitAndLogsALateSuccessOnce(t *testing.T) {
 	require.ErrorContains(t, err, "HandlerTimeout of 20ms")
 	require.Empty(t, log.Captured()[watermill.ErrorLogLevel])
 
-	for _, consumer := range []string{"billing", "billing", "mail"} {
-		require.NoError(t, outlast(consumer, nil))
-	}
-	lines := log.Captured()[watermill.ErrorLogLevel]
-	require.Len(t, lines, 2)
-	require.ErrorContains(t, lines[0].Err, "HandlerTimeout of 20ms")
-	require.Equal(t, []any{"billing", "mail"}, []any{lines[0].Fields["consumer"], lines[1].Fields["consumer"]})
+	err = outlast("mail", nil)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorContains(t, err, "HandlerTimeout of 20ms")
+	require.Zero(testkit.Promise(t), testkit.Scan[int](t, db, "select count(*) from millrace.inbox"))
 }
 
 func TestTheTimeLimitOfDedupBeginsWithTheHandlerInABatch(t *testing.T) {

@@ -73,7 +73,7 @@ func TestAPermanentErrorDuringAShutdownIsNotADeadLetterEither(t *testing.T) {
 	require.Empty(t, r.dead())
 }
 
-func TestAHandlerThatSucceedsDuringAShutdownCommitsAndIsAcknowledged(t *testing.T) {
+func TestAHandlerThatSucceedsAfterItsContextHasEndedIsRolledBackAndNacked(t *testing.T) {
 	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
@@ -92,10 +92,10 @@ func TestAHandlerThatSucceedsDuringAShutdownCommitsAndIsAcknowledged(t *testing.
 			msg.SetContext(ctx)
 			_, err := handle(msg)
 			require.NoError(t, err)
-			require.True(t, msg.Ack(), "it was not nacked")
-			require.Equal(testkit.Promise(t), 1, r.effects())
-			require.Equal(t, 1, r.rows("done"))
-			require.Len(t, r.published(), 1)
+			require.False(t, msg.Ack(), "it was nacked")
+			require.Zero(testkit.Promise(t), r.effects())
+			require.Zero(testkit.Promise(t), r.rows("done"))
+			require.Empty(t, r.published())
 		})
 	}
 }

@@ -3,6 +3,8 @@ package pipeline_test
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -22,6 +24,7 @@ func TestAStopLosesNoEventOfACarelessHandler(t *testing.T) {
 			stop()
 			s.start()
 			s.requireNoLoss()
+			s.requireNoPoisonCopy()
 		})
 	}
 }
@@ -38,6 +41,13 @@ func TestAPoisonQueueTakesNoEventWhoseHandlerReturnsOnStopping(t *testing.T) {
 			stop()
 			s.start()
 			s.requireNoLoss()
+			s.requireNoPoisonCopy()
 		})
 	}
+}
+
+// requireNoPoisonCopy checks that no event that came again also has a copy, whose repair would double its effect.
+func (s *carelessService) requireNoPoisonCopy() {
+	s.t.Helper()
+	require.Zero(testkit.Promise(s.t), testkit.Scan[int](s.t, s.db, "select count(*) from millrace.outbox where topic = $1", s.poisoned))
 }

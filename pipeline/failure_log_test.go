@@ -225,19 +225,21 @@ func TestParkingUnderConsumeLogsErrorsUpToALimit(t *testing.T) {
 	}
 }
 
-func TestWithoutATransactionAnAckAfterHandlerTimeoutCountsAndIsLogged(t *testing.T) {
+func TestAHandlerThatAlwaysSucceedsAfterHandlerTimeoutHasOneRound(t *testing.T) {
 	t.Parallel()
-	s := newWatchedService(t, pipeline.Config{})
-	var calls atomic.Int32
-	s.onOwnRouter(handlers.ConsumerConfig{NoTransaction: true, HandlerTimeout: 200 * time.Millisecond}, func(msg *message.Message) error {
-		calls.Add(1)
-		<-msg.Context().Done()
-		return nil
-	})
-	s.publish(1)
-	s.awaitRows("done", 1)
-	require.EqualValues(t, 1, calls.Load())
-	require.Len(t, s.log.Errors("success after its time limit"), 1)
+	for _, noTransaction := range []bool{true, false} {
+		s := newWatchedService(t, pipeline.Config{})
+		var calls atomic.Int32
+		s.onOwnRouter(handlers.ConsumerConfig{NoTransaction: noTransaction, HandlerTimeout: 200 * time.Millisecond}, func(msg *message.Message) error {
+			calls.Add(1)
+			<-msg.Context().Done()
+			return nil
+		})
+		s.publish(1)
+		s.awaitRows("dead", 1)
+		require.EqualValues(t, 4, calls.Load())
+		require.Eventually(t, func() bool { return len(s.log.Errors("HandlerTimeout")) > 0 }, patience, 10*time.Millisecond)
+	}
 }
 
 func TestAChainOfYourOwnNeverIgnoresParkFor(t *testing.T) {

@@ -41,8 +41,8 @@
 //   - A claim is a process's right to deliver a parked event. A lease is its right to make an event's call. Both end after a time, and a
 //     renewal extends that time.
 //   - A stop is a shutdown or a rebalance. It ends a delivery's waits with errStopping, and lets a running handler finish.
-//   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts after a cut, because
-//     the handler may have hidden the error of a cancelled call (internal/transport/cut.go).
+//   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts once that context has ended,
+//     by a cut or otherwise, because the handler may have hidden the error of a cancelled call (late_success.go).
 //   - An infrastructure error, such as an outage of the database, is not the event's fault and uses up no attempt. It is doubtful if the
 //     event may cause it all the same, such as a deadlock. A failure is lasting after 30 s of doubtful errors, or at once if
 //     failure.Lasting has marked it. The event is then usually parked, so that its partition continues.

@@ -4,7 +4,6 @@
 //   - the [LeaseSignal] that says how long messages may be sent, from the relay or a repair to the Kafka publisher,
 //   - errors that blame neither the event nor the broker, from any publisher to the relay,
 //   - the wait for a consumer group, from the Kafka subscriber to metrics and health checks,
-//   - the cause [ErrCut], from a subscriber that cancels a message's context to the consumer,
 //   - a [Consumer], from Millrace's router to Millrace's subscribers, and slices in the other direction.
 //
 // The released interfaces cannot gain a method or a parameter, and users may wrap them. So these values travel in contexts and errors.

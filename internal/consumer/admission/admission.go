@@ -15,6 +15,8 @@ type Terms struct {
 	Revoked func() error
 	// NoHandler says that only Millrace's own statements run in the transaction. It then needs none of the handlers' slots.
 	NoHandler bool
+	// Acked is closed once the subscriber has an ack for the event, which then does not come again. It may be nil.
+	Acked <-chan struct{}
 }
 
 // key names the event, because a handler can pass its context to the inbox for another event.

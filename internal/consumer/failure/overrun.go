@@ -1,8 +1,8 @@
 package failure
 
 import (
-	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,9 +11,14 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrLateSuccess rolls back a handler that has returned nil after its HandlerTimeout.
-var ErrLateSuccess = fmt.Errorf("the handler returned nil after its context had ended (%w), so its transaction was rolled back: "+
-	"return the context's error, or raise HandlerTimeout", context.DeadlineExceeded)
+// ErrLateSuccess replaces the result of a handler that has returned nil after its context had ended.
+var ErrLateSuccess = errors.New("the handler returned nil after its context had ended")
+
+// LateSuccess returns an ErrLateSuccess. ended is the error of the handler's context.
+func LateSuccess(ended error) error {
+	return fmt.Errorf("%w (%w), so its work may be incomplete: return the context's error, or raise the limit that has ended the context: "+
+		"HandlerTimeout, a Timeout middleware, or the subscriber's wait for an ack", ErrLateSuccess, ended)
+}
 
 // Overrun is the error of an attempt that has failed after its HandlerTimeout.
 type Overrun struct {
@@ -27,7 +32,8 @@ func (o *Overrun) Error() string {
 
 func (o *Overrun) Unwrap() error { return o.Err }
 
-// ReportLateSuccess logs a handler that has returned nil after its HandlerTimeout, once for each consumer of db.
+// ReportLateSuccess logs a call that has returned a result after its HandlerTimeout, once for each consumer of db. That result is recorded
+// all the same, because it is the provider's answer.
 func ReportLateSuccess(db *sql.DB, logger watermill.LoggerAdapter, consumer string, limit time.Duration, fields watermill.LogFields) {
 	type lateSuccess struct{ consumer string }
 	if _, logged := postgres.StateOf(db).Notes.LoadOrStore(lateSuccess{consumer}, true); !logged {

@@ -30,6 +30,7 @@ type history struct {
 	first, last time.Time
 	doubted     time.Time     // the first failure since the last outage that Lasting has seen
 	reported    time.Duration // how long the event had been failing at its last report
+	late        int           // the deliveries that Late has counted
 }
 
 // The histories are global, because DeadLetter, Dedup and the handler of replays see the same event, but do not know each other.
@@ -78,6 +79,15 @@ func Lasting(e Event) bool {
 		h.doubted = h.last
 	}
 	return h.last.Sub(h.doubted) >= patience
+}
+
+// Late notes a delivery whose handler has succeeded too late, and returns the number of such deliveries.
+func Late(e Event) int {
+	mu.Lock()
+	defer mu.Unlock()
+	h := touch(e)
+	h.late++
+	return h.late
 }
 
 // Excuse notes an outage, after which the time of Lasting starts again.
