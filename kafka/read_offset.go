@@ -22,7 +22,7 @@ type PartitionStats struct {
 	Partition  int32
 	Partitions int // partition count of the topic
 
-	// End is the offset after the last readable record. With ReadCommitted, End stops at the first open transaction.
+	// End is the offset after the last readable record. It stops at the first open transaction.
 	End int64
 
 	// Committed is the group's committed offset, as far as this member knows. It is -1 if nothing is committed or there is no

@@ -159,7 +159,7 @@ func TestATopicThatIsWaitedForIsInTheLog(t *testing.T) {
 	require.Len(t, waits(), 1)
 }
 
-func TestReadCommittedSkipsWhatWasAborted(t *testing.T) {
+func TestASubscriberSkipsWhatWasAborted(t *testing.T) {
 	t.Parallel()
 	topic, name := newTopic(t, shared, 1, nil), group()
 	client := testkit.ClientOn(t, shared.Brokers, kgo.TransactionalID(group()), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -171,15 +171,15 @@ func TestReadCommittedSkipsWhatWasAborted(t *testing.T) {
 	transaction("a", kgo.TryCommit)
 	transaction("aborted", kgo.TryAbort)
 	transaction("b", kgo.TryCommit)
-	config := kafka.SubscriberConfig{ConsumerGroup: name, Parallelism: 1, ReadCommitted: true, CommitInterval: 100 * time.Millisecond}
+	config := kafka.SubscriberConfig{ConsumerGroup: name, Parallelism: 1, CommitInterval: 100 * time.Millisecond}
 	s := subscriber(t, shared, config)
 	require.Equal(t, []string{"a", "b"}, bodies(t, subscribe(t, s, topic), 2))
 	// Transaction markers also have offsets. The committed offset is past the last marker, so the lag is zero.
 	require.Eventually(t, func() bool { return committedOffset(t, name, topic) == 6 }, 30*time.Second, 10*time.Millisecond)
 	require.Zero(t, stats(t, s)[0].Lag)
 
-	config.ConsumerGroup, config.ReadCommitted = "", false
-	require.Equal(t, []string{"a", "aborted", "b"}, bodies(t, subscribe(t, subscriber(t, shared, config), topic), 3))
+	config.ConsumerGroup = ""
+	require.Equal(t, []string{"a", "b"}, bodies(t, subscribe(t, subscriber(t, shared, config), topic), 2))
 }
 
 func TestGroupThatStartsLateSkipsNothing(t *testing.T) {

@@ -133,9 +133,6 @@ type SubscriberConfig struct {
 	// goroutines and must not block. Default: nil, the loss is only logged.
 	OnLost func(Lost)
 
-	// Deprecated: ReadCommitted has no effect. Each subscriber skips aborted records, and waits for open transactions.
-	ReadCommitted bool
-
 	// MetadataMaxAge is the longest time until an added topic or partition is read. Minimum: 10 ms. Default: 30 s.
 	MetadataMaxAge time.Duration
 

@@ -116,8 +116,8 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		kgo.MetadataMinAge(min(config.MetadataMaxAge, 5*time.Second)),
 		kgo.MetadataMaxAge(config.MetadataMaxAge),
 		kgo.KeepControlRecords(), // a transaction marker has an offset, and commits must move past it
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	)
-	options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if config.ConsumerGroup != "" {
 		options = append(options,
 			kgo.ConsumerGroup(config.ConsumerGroup),

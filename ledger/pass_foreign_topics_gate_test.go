@@ -65,7 +65,6 @@ func TestTheFirstRunFindsALossThatTheConsumerHasPassed(t *testing.T) {
 func TestDeletedMarkersAndRecordsFromBeforeTheConsumerAreNoLoss(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t)
-	g.subscriber.ReadCommitted = true
 	g.foreign("before", "its time")
 	g.deleteBefore(2)
 	g.transact("a", kgo.TryCommit)

@@ -127,7 +127,6 @@ func TestOffsetsOfAnOlderProgramAreNoFindings(t *testing.T) {
 func TestCopiesMarkersAndRecordsWithoutAnIDAreNoFindings(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t)
-	g.subscriber.ReadCommitted = true
 	g.foreign("a", "", "")
 	g.transact("aborted", kgo.TryAbort)
 	g.transact("committed", kgo.TryCommit)

@@ -94,7 +94,7 @@ func (a *app) consume(cmd *cobra.Command, f consumeFlags) (err error) {
 	if err := findTopic(ctx, brokers, f.topic); err != nil {
 		return err
 	}
-	client, err := broker.NewClient(brokers, kgo.ConsumeTopics(f.topic), kgo.ConsumeResetOffset(start))
+	client, err := broker.NewClient(brokers, kgo.ConsumeTopics(f.topic), kgo.ConsumeResetOffset(start), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if err != nil {
 		return err
 	}

@@ -138,12 +138,11 @@ var idempotence = subject{
 // consumer reports the defaults of kafka.Subscriber. Handlers run in other programs, so the doctor cannot read their configuration.
 var consumer = subject{
 	kafkaClient: true,
-	names:       []string{"consumer.start", "consumer.isolation", "consumer.session_timeout"},
+	names:       []string{"consumer.start", "consumer.session_timeout"},
 	look: func(context.Context, *examination) ([]Check, error) {
 		const whose = "This is the default of Millrace's subscriber; doctor cannot see your SubscriberConfig.%s, or another subscriber's setting"
 		return []Check{
 			ok("consumer.start", "oldest: a group without offsets skips nothing. "+whose, "Start"),
-			ok("consumer.isolation", "read_committed: Millrace's subscriber skips the records of aborted transactions"),
 			ok("consumer.session_timeout", "45s: a dead member keeps its partitions for up to this long. "+whose, "SessionTimeout"),
 		}, nil
 	},

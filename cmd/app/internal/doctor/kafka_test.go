@@ -214,8 +214,7 @@ func TestProducerAndConsumerDoWhatIsSaidOfThem(t *testing.T) {
 	require.Zero(t, starts[0], "the record that was there before the group")
 	require.Contains(t, checks["consumer.start"].Detail, "oldest")
 	require.NotEmpty(t, isolation)
-	require.NotContains(t, isolation, 1)
-	require.Contains(t, checks["consumer.isolation"].Detail, "read_uncommitted")
+	require.NotContains(t, isolation, 0, "0 is read_uncommitted")
 	require.NotEmpty(t, sessions)
 	require.EqualValues(t, 45_000, sessions[0])
 	require.Contains(t, checks["consumer.session_timeout"].Detail, "45s")
@@ -285,7 +284,7 @@ func TestACheckOfSettingsSaysWhatItCannotSee(t *testing.T) {
 	checks := p.examine()
 	for _, name := range []string{
 		"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes", "producer.idempotence",
-		"consumer.start", "consumer.isolation", "consumer.session_timeout", "wake_up.listen",
+		"consumer.start", "consumer.session_timeout", "wake_up.listen",
 	} {
 		require.Contains(t, checks[name].Detail, "cannot see", name)
 	}
