@@ -7,7 +7,6 @@ package postgres
 import (
 	"context"
 	"database/sql"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,9 +95,8 @@ func (h *handovers) count(change int) {
 func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
 	var opened atomic.Pointer[pgxpool.Pool] // the pool can connect before its constructor returns
 	config = config.Copy()
-	config.ConnConfig.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+	config.ConnConfig.AfterConnect = func(_ context.Context, conn *pgconn.PgConn) error {
 		conn.CustomData()[loginKey] = time.Now()
-		watchClient(ctx, conn)
 		return nil
 	}
 	staysOpen := config.ConnConfig.OnPgError
@@ -114,12 +112,4 @@ func NewServicePool(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool,
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	opened.Store(pool)
 	return pool, err
-}
-
-// watchClient makes the server end a running statement once this process is gone. Otherwise a killed handler's statement keeps the
-// lock on its event. It does nothing behind a pooler, or if the user has set the interval. A server on Windows refuses it.
-func watchClient(ctx context.Context, conn *pgconn.PgConn) {
-	const name = "'client_connection_check_interval'"
-	pid := strconv.FormatUint(uint64(conn.PID()), 10)
-	_ = conn.Exec(ctx, "select set_config("+name+", '2s', false) where pg_backend_pid() = "+pid+" and current_setting("+name+") = '0'").Close()
 }
