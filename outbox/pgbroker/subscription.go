@@ -48,6 +48,7 @@ type logSubscription struct {
 	share       *share // nil without process; set by Broker.join
 
 	handlerTimeout time.Duration // 0 without process
+	noTransaction  bool          // see transport.Consumer
 
 	reader       atomic.Pointer[reader] // nil while it waits
 	reads, saves trouble
@@ -62,7 +63,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 	}
 	return &logSubscription{
 		subscriber: s, config: config, topic: topic, subscribed: time.Now(), logger: logger, activity: consumer.Activity,
-		usersRouter: consumer.UsersRouter, permit: consumer.TopicPermit, handlerTimeout: consumer.Timeout,
+		usersRouter: consumer.UsersRouter, permit: consumer.TopicPermit, handlerTimeout: consumer.Timeout, noTransaction: consumer.NoTransaction,
 		process: process, cursor: s.newCursor(topic, process), reads: trouble{lines: readsFail}, saves: trouble{lines: savesFail},
 		workers: keyqueue.NewWorkers(keyqueue.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, TopicPermit: consumer.TopicPermit, Logger: logger, Parallelism: config.Parallelism,
