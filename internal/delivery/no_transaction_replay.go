@@ -1,0 +1,56 @@
+package delivery
+
+// A replayed event blocks its key until it is handled. Usually a later event of that key is then stored behind it, and other keys overtake
+// both. But under NoTransaction without Park, a partition keeps its order. So the later event waits in its partition instead. That wait is
+// short, because a replay that fails is a dead letter again (no_transaction_failure.go).
+
+import (
+	_ "embed"
+	"errors"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+)
+
+//go:embed sql/replay_runs.sql
+var replayRunsSQL string
+
+// awaitReplay waits while a replay blocks the event's key, if the event must keep its place. failed is the error of its round. Call it
+// before the event is settled, which then finds the key free.
+func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
+	if d.noTx == nil || d.noTx.owner.config.Parks || !errors.Is(failed, inbox.ErrBlocked) {
+		return nil
+	}
+	d.pass.suspend() // the crash guard may have to run the replayed event alone
+	wait := s.waits.Wait(d.forHealth())
+	defer wait.End()
+	untilStop, cancel := untilStopping(d.ctx, d.noTx.stop)
+	defer cancel()
+	for polls := 1; ; polls++ {
+		runs, err := s.replayRuns(d)
+		if err != nil {
+			return failure.Infrastructure("ask for a replay", err)
+		}
+		if !runs {
+			break
+		}
+		if backoff.Sleep(untilStop, backoff.Doubled(polls, minFollowersPause, maxFollowersPause)) != nil {
+			return errStopping
+		}
+	}
+	d.pass, err = s.admit(d)
+	return err
+}
+
+func (s *Settler) replayRuns(d *Delivery) (runs bool, err error) {
+	permit := d.takeStatementPermit()
+	defer permit.give()
+	ctx, cancel := postgres.Settling(d.ctx)
+	defer cancel()
+	record := d.event.Delivery
+	err = postgres.QueryRow(ctx, s.DB, postgres.Statement(replayRunsSQL, s.Schema), d.event.Consumer, record.Topic, columns.WaitHash(record.Key)).Scan(&runs)
+	return runs, err
+}
