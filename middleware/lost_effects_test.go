@@ -112,7 +112,7 @@ func TestOneIDOnTwoTopicsIsLoggedOnce(t *testing.T) {
 		deliver("e-4", "audit", "orders")
 		require.Equal(t, 4, r.effects())
 		require.Len(t, log.Errors(""), 1)
-		require.Len(t, log.Errors(`"orders" and "audit".*its own UUID`), 1)
+		require.Len(t, log.Errors(`"orders" and "audit".*its own event_id`), 1)
 	})
 }
 

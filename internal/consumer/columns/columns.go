@@ -4,7 +4,6 @@ package columns
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"time"
 
 	"github.com/lib/pq"
@@ -23,21 +22,6 @@ func InOrder(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // IsInOrder reports whether InOrder has marked ctx.
 func IsInOrder(ctx context.Context) bool { return ctx.Value(inOrderKey{}) != nil }
-
-type perTopicKey struct{}
-
-// PerTopic marks the context of a delivery whose id is only a message's UUID. A row of another topic with that id is another event's.
-func PerTopic(ctx context.Context, consumer, id string) context.Context {
-	return context.WithValue(ctx, perTopicKey{}, [2]string{consumer, id})
-}
-
-// IsPerTopic reports whether PerTopic has marked ctx for this event. A handler can pass its context to an inbox of its own.
-func IsPerTopic(ctx context.Context, consumer, id string) bool {
-	return ctx.Value(perTopicKey{}) == [2]string{consumer, id}
-}
-
-// ErrOtherTopic means that a row of another topic has the id of a PerTopic delivery. Nothing is recorded.
-var ErrOtherTopic = errors.New("a message of another topic has the same UUID")
 
 // WaitKey returns the key that must be free before an event with this record key can run.
 func WaitKey(key []byte) []byte {
