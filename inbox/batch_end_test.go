@@ -35,19 +35,19 @@ func TestAShutdownHandlesNoMemberThatHasNotBegun(t *testing.T) {
 		<-begun
 		cancel()
 		close(finish)
-		applied := 0
+		notBegun := 0
 		for _, ch := range ended {
 			done := r.await(ch)
-			if done.outcome == inbox.Applied {
-				applied++
+			if inbox.IsInfrastructure(done.err) {
+				notBegun++
 				continue
 			}
-			require.True(t, inbox.IsInfrastructure(done.err), "%v", done.err)
+			require.ErrorIs(t, done.err, context.Canceled, "a success after the cancellation does not count")
 		}
-		require.Equal(t, 1, applied, "what has succeeded commits")
+		require.Equal(t, 2, notBegun)
 		require.EqualValues(t, 1, calls.Load())
-		require.Equal(t, 1, r.effects())
-		require.Equal(t, 1, r.rows())
+		require.Zero(t, r.effects())
+		require.Zero(t, r.rows())
 	})
 }
 

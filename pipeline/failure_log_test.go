@@ -234,7 +234,7 @@ func TestAHandlerThatAlwaysSucceedsAfterHandlerTimeoutHasOneRound(t *testing.T) 
 			calls.Add(1)
 			<-msg.Context().Done()
 			return nil
-		})
+		}, s.Middleware)
 		s.publish(1)
 		s.awaitRows("dead", 1)
 		require.EqualValues(t, 4, calls.Load())
