@@ -40,6 +40,8 @@ func TestDebeziumAsCarrier(t *testing.T) {
 		"a lost slot is mended by another switch":                lostSlot,
 		"deleted and restored rows are not sent":                 restoredRows,
 		"a switch says when to delete the connector's offsets":   offsetsAdvised,
+		"the heartbeat stops a connector that is past the WAL":   offsetsAhead,
+		"the heartbeat leaves a connector that is past its slot": offsetsAtTheEnd,
 		"a slot that stands still while events wait is reported": slotStandsStill,
 		"the slot is a failover slot where the server has them":  failoverSlot,
 		"a switch advises the producer's size limit":             sizeAdvised,

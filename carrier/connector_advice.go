@@ -28,7 +28,7 @@ const (
 
 // deleteOffsets is the step that makes the connector continue where its slot is. Kafka Connect stores a position in the WAL, which
 // means nothing for another slot or a restored database. Debezium refuses a position before its slot, but trusts one that is ahead,
-// and skips all events up to it.
+// and skips all events up to it. The heartbeat in connector.properties stops that only while the position lies past the end of the WAL.
 const deleteOffsets = "delete its offsets (Kafka Connect: DELETE /connectors/NAME/offsets)"
 
 // adviseStart says how to connect the connector to its slot.

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,12 +55,9 @@ func TestRealDebeziumKeepsOrderThroughSwitchesRestoreAndFailover(t *testing.T) {
 	p.arrive("a failover")
 
 	p.restoreDisk()
-	p.call(http.MethodPatch, "config", `{"offset.mismatch.strategy": "trust_slot"}`) // as in an earlier release's file
-	p.call(http.MethodPut, "resume", "")
 	p.writeNext()
-	p.await("a report of the standstill", func() bool {
-		return slices.ContainsFunc(p.status().Problems, func(found carrier.Problem) bool { return strings.Contains(found.Detail, "does not move") })
-	})
+	p.failsWithItsOffsets()
+	require.True(t, p.switchTo(carrier.Debezium).Changed)
 	p.startWithoutOffsets()
 	p.arrive("a restore")
 
@@ -86,8 +82,6 @@ func newPlatform(t *testing.T) *platform {
 }
 
 func (p *platform) startWorker() {
-	file, err := os.ReadFile("../deploy/debezium/connector.properties")
-	require.NoError(p.t, err)
 	address, err := url.Parse(p.dsn)
 	require.NoError(p.t, err)
 	own := fmt.Sprintf("database.sslmode=disable\ndatabase.hostname=%s\ndatabase.port=%s\ndatabase.password=%s\n", address.Hostname(), address.Port(), testkit.RolePassword)
@@ -96,7 +90,7 @@ func (p *platform) startWorker() {
 	}
 	testkit.MakeTopic(p.t, p.kafka.Brokers, "__debezium-heartbeat."+p.name, 1)
 	p.worker = testkit.StartConnect(p.t, service.ConnectConfig{
-		StateDir: testkit.StateDir(p.t), Brokers: p.kafka.Brokers, Connectors: map[string]string{"millrace.properties": string(file) + own},
+		StateDir: testkit.StateDir(p.t), Brokers: p.kafka.Brokers, Connectors: map[string]string{"millrace.properties": p.connectorFile() + own},
 	})
 	p.t.Cleanup(func() {
 		if p.t.Failed() {

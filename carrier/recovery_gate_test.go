@@ -4,8 +4,11 @@ package carrier_test
 
 import (
 	"errors"
+	"os"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,12 +38,54 @@ func offsetsAdvised(t *testing.T, s *shop) {
 }
 
 // holdSlot reads the slot and confirms nothing, like a connector whose offset is ahead of the WAL.
-func (s *shop) holdSlot() {
-	conn, err := pgconn.Connect(s.t.Context(), s.dsn+"&replication=database")
+func (s *shop) holdSlot() { s.readSlot(s.dsn, "FF/0") }
+
+func (s *shop) readSlot(dsn, offset string) {
+	conn, err := pgconn.Connect(s.t.Context(), dsn+"&replication=database")
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { conn.Conn().Close() })
-	conn.Exec(s.t.Context(), "START_REPLICATION SLOT "+s.name+" LOGICAL FF/0 (proto_version '1', publication_names '"+s.name+"')")
+	conn.Exec(s.t.Context(), "START_REPLICATION SLOT "+s.name+" LOGICAL "+offset+" (proto_version '1', publication_names '"+s.name+"')")
 	require.Eventually(s.t, func() bool { return s.status().SlotState == carrier.SlotActive }, patience, tick)
+}
+
+// connectorFile returns the connector's properties, for the shop's slot.
+func (s *shop) connectorFile() string {
+	file, err := os.ReadFile("../deploy/debezium/connector.properties")
+	require.NoError(s.t, err)
+	return strings.ReplaceAll(string(file), "millrace_outbox", s.name)
+}
+
+// connectAt reads the slot from an offset, as the role of role.sql. It returns the connector's heartbeat.
+func (s *shop) connectAt(offset string) (heartbeat func() error) {
+	role := s.name + "_debezium"
+	testkit.Exec(s.t, testkit.Open(s.t, "postgres", s.dsn), "create role "+role+" login replication password '"+testkit.RolePassword+"'")
+	dsn := testkit.Login(s.t, s.dsn, role, testkit.RolePassword)
+	s.readSlot(dsn, offset)
+	db := testkit.Open(s.t, "postgres", dsn)
+	query := regexp.MustCompile(`heartbeat.action.query=(.*)`).FindStringSubmatch(strings.ReplaceAll(s.connectorFile(), "\\\n", ""))[1]
+	return func() error {
+		_, err := db.ExecContext(s.t.Context(), query)
+		return err
+	}
+}
+
+func offsetsAhead(t *testing.T, s *shop) {
+	s.switchTo(carrier.Debezium)
+	s.write(order("a", 1))
+	require.ErrorContains(t, s.connectAt("FF/0")(), "millrace carrier switch debezium")
+	require.Equal(t, carrier.SlotNone, s.status().SlotState, "without its slot, a connector that has offsets cannot start")
+	s.write(order("a", 2))
+
+	require.True(t, s.switchTo(carrier.Debezium).Changed)
+	s.write(order("a", 3))
+	require.Equal(testkit.Promise(t), []string{"a-1", "a-2", "a-3"}, s.carryOnce())
+}
+
+func offsetsAtTheEnd(t *testing.T, s *shop) {
+	s.switchTo(carrier.Debezium)
+	s.write(order("a", 1)) // the connector has stored its offset after this event, and has not told the slot
+	require.NoError(t, s.connectAt(testkit.Scan[string](t, s.db, "select pg_current_wal_lsn()::text"))())
+	require.Equal(t, carrier.SlotActive, s.status().SlotState)
 }
 
 func slotStandsStill(t *testing.T, s *shop) {
