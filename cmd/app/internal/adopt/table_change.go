@@ -118,6 +118,9 @@ func (j *job) handOver(ctx context.Context, s source, topics []string) error {
 		if _, err := tx.ExecContext(ctx, j.on(s, copySQL), s.rules.String()); err != nil {
 			return err
 		}
+		if err := j.withdrawReturned(ctx, tx, s, topics); err != nil {
+			return err
+		}
 		var problem string
 		var copied []string
 		if err := tx.QueryRowContext(ctx, j.on(s, takeSQL)).Scan(&j.report.Changed, &problem, pq.Array(&copied)); err != nil {
@@ -204,7 +207,7 @@ func (j *job) rollBackTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := j.examineReaders(ctx, j.db, topics, last.Topics); err != nil {
+	if err := j.examineReaders(ctx, j.db, s, topics, last.Topics); err != nil {
 		return err
 	}
 	if err := j.examineRolledBack(ctx, c, s, last.Topics); err != nil {
@@ -269,7 +272,7 @@ func (j *job) handBack(ctx context.Context, s source, topics, imported []string,
 		if _, err := j.examineUnsent(ctx, tx, topics, from); err != nil || len(j.report.Problems) > 0 {
 			return err
 		}
-		if err := j.examineReaders(ctx, tx, topics, imported); err != nil || len(j.report.Problems) > 0 { // a relay may have run meanwhile
+		if err := j.examineReaders(ctx, tx, s, topics, imported); err != nil || len(j.report.Problems) > 0 { // a relay may have run meanwhile
 			return err
 		}
 		if _, err := tx.ExecContext(ctx, j.on(s, "drop trigger if exists millrace_adopt on {{table}}")); err != nil {

@@ -3,6 +3,7 @@ package adopt
 import (
 	"context"
 	_ "embed"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -30,12 +31,16 @@ const unsentDueSQL = `select count(*) from unsent where not scheduled`
 type reader struct{ consumer, topic, cursor, first string }
 
 // examineReaders reports the sent events that a rollback would strand on PostgreSQL alone, where the old code reads only its table.
-func (j *job) examineReaders(ctx context.Context, on postgres.Querier, topics, imported []string) error {
+func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source, topics, imported []string) error {
 	if alone, err := eventlog.InUse(ctx, on, j.config.Schema); err != nil || !alone {
 		return err
 	}
+	unstarted, err := j.groupsWithoutConsumer(ctx, on, s)
+	if err != nil {
+		return err
+	}
 	readers, err := postgres.Collect(ctx, on, func(r *reader) []any { return []any{&r.consumer, &r.topic, &r.cursor, &r.first} },
-		j.sql(readersSQL), pq.Array(topics), pq.Array(union(topics, imported)))
+		j.sql(readersSQL), pq.Array(topics), pq.Array(union(topics, imported)), len(unstarted) > 0)
 	if err != nil {
 		return err
 	}
@@ -51,6 +56,10 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, topics, i
 		who, forget := "No consumer has read", "forget-topic "+r.topic+" --override"
 		if r.consumer != "" {
 			who, forget = `Consumer "`+r.consumer+`" has not finished`, "forget "+usertext.ShellWord(r.consumer)+" --topic "+r.topic
+		} else if len(unstarted) > 0 {
+			who = fmt.Sprintf("No consumer of the groups %q has read", unstarted)
+			j.report.notef(`If the groups %q are gone, or their consumers have other names, copy nothing. Only run "millrace retention %s --reason rollback".`,
+				unstarted, forget)
 		}
 		j.report.problemf("%s %d sent events of topic %s, and the old code would never get them. Run Millrace's consumer until it has finished them. "+
 			"If its handler keeps failing, stop it, and save the events with the statement below. Handle them by hand, or copy them to the old table as in "+
@@ -83,7 +92,7 @@ func (j *job) examineRolledBack(ctx context.Context, c catalog, s source, own []
 			j.report.problemf("%d events wait in the outbox for table %s, which was rolled back, and the old code would never get them. "+
 				"Repeat that table's rollback first.", events, other.quoted)
 		}
-		if err := j.examineReaders(ctx, j.db, topics, topics); err != nil {
+		if err := j.examineReaders(ctx, j.db, source{}, topics, topics); err != nil {
 			return err
 		}
 	}

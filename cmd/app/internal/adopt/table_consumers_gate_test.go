@@ -45,7 +45,7 @@ func TestARollbackWithoutKafkaStrandsNothingOfAFailingConsumer(t *testing.T) {
 func TestARollbackWithoutKafkaOnlyNamesDeadLetters(t *testing.T) {
 	t.Parallel()
 	s := importedAlone(t)
-	s.consumeAlone(false, "count(*) = 3 from millrace.inbox", map[string]error{"billing": event.Permanent(errors.New("never"))})
+	s.consumeAlone(false, "count(*) = 6 from millrace.inbox", map[string]error{"audit": nil, "billing": event.Permanent(errors.New("never"))})
 	require.Contains(t, s.run(0, rollingBack()...).text, `1 dead events of consumer "billing"`)
 	require.Contains(t, s.run(0, "dlq", "list", "--state", "dead").text, "billing")
 	require.Empty(testkit.Promise(t), s.unreadBy("billing"))
@@ -80,6 +80,6 @@ func TestARollbackWithoutKafkaStrandsNothingOfATableThatWentBackEarlier(t *testi
 	s.run(0, "adopt", "rollback", "--table", table, "--dry-run")
 
 	publish("mail")
-	s.consumeAlone(true, "count(*) = 3 from millrace.inbox", map[string]error{"billing": nil})
+	s.consumeAlone(true, "count(*) = 6 from millrace.inbox", map[string]error{"audit": nil, "billing": nil})
 	require.Contains(t, s.run(3, rollingBack()...).text, "No consumer has read 1 sent events of topic mail")
 }

@@ -1,6 +1,7 @@
 package adopt_test
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -24,6 +25,33 @@ func TestARollbackWithoutKafkaStrandsNothingIfNoConsumerHasStarted(t *testing.T)
 	s.follow(refused.Problems[0])
 	s.run(0, rollingBack()...)
 	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
+}
+
+func TestARollbackWithoutKafkaStrandsNothingOfAGroupWhoseConsumerNeverStarted(t *testing.T) {
+	t.Parallel()
+	for name, consumers := range map[string]map[string]error{
+		"one of two":            {"audit": nil},
+		"beside a new consumer": {"audit": nil, "search": nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := importedAlone(t)
+			s.consumeAlone(false, fmt.Sprintf("count(*) = %d from millrace.inbox", 3*len(consumers)), consumers)
+			refused := s.run(3, rollingBack()...)
+			require.Contains(t, refused.Problems[0], `No consumer of the groups ["billing"] has read 3 sent events`)
+			s.follow(refused.Problems[0])
+			s.run(0, rollingBack()...)
+			require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
+			require.Empty(testkit.Promise(t), s.unreadBy("audit"))
+		})
+	}
+}
+
+func TestARollbackWithoutKafkaAcceptsConsumersThatAreNotNamedLikeTheirGroups(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.consumeAlone(false, "count(*) = 6 from millrace.inbox", map[string]error{"audit.2": nil, "billing.2": nil})
+	s.run(0, rollingBack()...)
 }
 
 // The service is stopped during a rollback, so this query must not grow with the outbox.

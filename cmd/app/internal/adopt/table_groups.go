@@ -15,6 +15,8 @@ import (
 //go:embed sql/groups.sql
 var groupsSQL string
 
+const consumersSQL = `select consumer from {{schema}}.inbox_consumer where topic = $1 and witness is null`
+
 // tableGroup is a consumer group of watermill-sql. An import leaves its offset alone, so it continues there after a rollback.
 type tableGroup struct {
 	name  string
@@ -78,6 +80,30 @@ func (j *job) requireLevelGroups(ctx context.Context, tx postgres.Querier, s sou
 		err = fmt.Errorf("%w: the groups %q of table %s have moved apart, so nothing was changed: stop them, and plan again", command.ErrConflict, all.names(), s.quoted)
 	}
 	return err
+}
+
+// groupsWithoutConsumer lists the groups of a plain table whose consumers have never started, although another consumer has.
+// A consumer is named like its group. Where the names cannot tell, each group needs one consumer of any name.
+func (j *job) groupsWithoutConsumer(ctx context.Context, on postgres.Querier, s source) ([]string, error) {
+	if s.rules.PlainTopic == "" {
+		return nil, nil
+	}
+	all, err := j.groupsOf(ctx, on, s)
+	if err != nil {
+		return nil, err
+	}
+	consumers, err := texts(ctx, on, j.sql(consumersSQL), s.rules.PlainTopic)
+	if err != nil || len(consumers) == 0 {
+		return nil, err
+	}
+	unmatched := slices.DeleteFunc(all.names(), func(name string) bool { return slices.Contains(consumers, name) })
+	if len(consumers) < len(all) {
+		return unmatched, nil
+	}
+	if renamed := len(unmatched) == len(all); renamed {
+		return nil, nil
+	}
+	return slices.DeleteFunc(unmatched, func(name string) bool { return name == "" }), nil
 }
 
 // noteReturningGroups says which groups a rollback restores.
