@@ -110,7 +110,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		if part.Refusal != "" {
 			note += " skipped: " + part.Refusal
 		}
-		if part.Refusal == inbox.RefusedTooOld || part.Refusal == inbox.RefusedQuarantined {
+		if part.Refusal == inbox.RefusedTooOld || part.Refusal == inbox.RefusedQuarantined || part.Refusal == inbox.RefusedMismatch {
 			ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})

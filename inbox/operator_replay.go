@@ -33,7 +33,7 @@ var ErrNotDead = errors.New("not a dead letter")
 //
 // Deliveries with the same record key wait for the event. If you replay several events of one key, the first is handled and the
 // others wait in the order they failed. If the event is parked again, its consumer's Policy decides whether they still wait. The
-// change and its audit row are atomic. Unlike BeginReplay, Replay limits neither the event's age nor its number of replays.
+// change and its audit row are atomic. Unlike BeginReplay, Replay refuses no event for its age, its replays or a payload mismatch.
 //
 // Replay returns ErrNotFound if the consumer has no row for the event, and ErrNotDead if the event is not dead.
 func (s *Store) Replay(ctx context.Context, consumer, eventID string, by By) error {
@@ -91,7 +91,7 @@ type ReplayRequest struct {
 	DedupWindow time.Duration
 	// MaxReplays refuses events that have been replayed this many times. The default is DefaultMaxReplays.
 	MaxReplays int
-	// Override is your reason to ignore DedupWindow and MaxReplays. If it is empty, both limits apply.
+	// Override is your reason to ignore DedupWindow and MaxReplays, and to replay a payload mismatch. If it is empty, all three are refused.
 	Override string
 
 	// PerSecond is how many events are released per second, at most 1,000,000. The default is 50.
@@ -184,6 +184,7 @@ const (
 	RefusedNotDead     = "not dead"    // the event is in another state
 	RefusedQuarantined = "quarantined" // it was replayed as often as is allowed
 	RefusedTooOld      = "too old"     // its inbox row is older than the dedup window
+	RefusedMismatch    = "mismatch"    // the consumer has its event_id with another payload, so the event could take effect twice
 )
 
 var (

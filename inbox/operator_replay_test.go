@@ -103,6 +103,20 @@ func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.
 	require.Equal(t, "its effect is looked at by hand", job.Override)
 }
 
+func TestAReplayRefusesASecondPayloadOfAnEventUnlessOverridden(t *testing.T) {
+	t.Parallel()
+	store, _ := newStore(t)
+	bury(t, store, paid("e-1"))
+	bury(t, store, paid("mismatch:1"))
+	all := fast
+	plan, err := store.PlanReplay(t.Context(), all)
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), 1, plan.Count)
+	require.Equal(t, []string{"mismatch:1", inbox.RefusedMismatch}, []string{plan.Refused[0].EventID, plan.Refused[0].Detail})
+	all.Override = "it is another event"
+	require.Equal(t, 2, begin(t, store, all).Waiting)
+}
+
 func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)

@@ -1,6 +1,6 @@
 -- Selects the events for a replay, each with its reason for refusal, if any. Other statements start with this text.
 -- $1 to $11: see filter.sql. $12 consumers, $13 event_ids of named events; $14 whether the filter picks, too; $15 dedup window in ms,
--- $16 most replays of one event, $17 whether these two are overridden.
+-- $16 most replays of one event, $17 whether these two and a payload mismatch are overridden.
 -- Rows: consumer, event_id, topic, state, deaths, place, kafka_offset, fingerprint, last_error, digest, refusal.
 -- Index: inbox_pkey, inbox_dead_idx.
 with found as (
@@ -18,6 +18,7 @@ with found as (
          case when state is null then 'unknown'
               when state <> 'dead' then 'not dead'
               when $17::boolean then null
+              when starts_with(event_id, 'mismatch:') then 'mismatch'
               when replays >= $16::integer then 'quarantined'
               when created_at < {{schema}}.clock() - $15::bigint * interval '1 millisecond' then 'too old'
          end as refusal
