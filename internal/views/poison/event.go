@@ -87,6 +87,18 @@ func (e Event) Open() (open []Copy) {
 	return open
 }
 
+// RepairedAt reports whether the consumer has got the event again since one of its poison messages, by a refill or a requeue.
+// If it has failed again then, a later message says so.
+func (e Event) RepairedAt(consumer, copyID string) bool {
+	n := slices.IndexFunc(e.copies, func(c Copy) bool { return c.ID == copyID })
+	if n < 0 || e.copies[n].derived {
+		return false
+	}
+	c := e.copies[n]
+	return slices.ContainsFunc(e.copies[n+1:], func(later Copy) bool { return later.topic == c.failedOn }) ||
+		slices.ContainsFunc(e.Results, func(r Result) bool { return r.Consumer == consumer && r.refilledAfter(c) })
+}
+
 // allHandledAfter reports whether each consumer that may have written the message has handled the event again since.
 func (e Event) allHandledAfter(c Copy) bool {
 	if c.derived || c.mayLackRow() || len(e.Results) == 0 {

@@ -209,8 +209,7 @@ func (j *job) verifyConsumer(ctx context.Context) error {
 		j.report.problemf(`Group %q has no offsets on the topic. Run "millrace adopt import" with the same flags.`, own.name)
 	}
 	if j.report.Pending > 0 {
-		j.report.problemf(`The inbox lacks %d handled records or poison messages. Run "millrace adopt import" with the same flags. `+
-			`If you have refilled a poison message's event, discard its imported dead letter, because a replay would repeat the effect.`, j.report.Pending)
+		j.report.problemf(`The inbox lacks %d handled records or poison messages. Run "millrace adopt import" with the same flags.`, j.report.Pending)
 	}
 	return nil
 }

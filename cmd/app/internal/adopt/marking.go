@@ -19,6 +19,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
+	poisonview "github.com/millrace-go/millrace/internal/views/poison"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -287,17 +289,21 @@ func (m *marking) reportOthers(ctx context.Context) error {
 // settle gives a poison message its inbox row. It replaces the row of an earlier import, which may have run without --poison-topic
 // or before the message was requeued.
 func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) error {
+	repaired, err := m.repaired(ctx, p)
+	if err != nil {
+		return err
+	}
 	wanted := "dead"
 	switch counted := p.rounds.counted(); {
 	case counted && p.rounds.succeeded():
 		wanted = "done"
-	case p.superseded:
+	case p.superseded, repaired:
 		wanted = ""
 	case !counted && p.requeued >= p.event.Attempts:
 		wanted = "done"
 	}
 	state, replaceable := "", true
-	err := postgres.QueryRow(ctx, m.db, m.onInbox(eventStateSQL), m.consumer, p.event.ID).Scan(&state, &replaceable)
+	err = postgres.QueryRow(ctx, m.db, m.onInbox(eventStateSQL), m.consumer, p.event.ID).Scan(&state, &replaceable)
 	switch {
 	case err != nil && !errors.Is(err, sql.ErrNoRows):
 		return err
@@ -326,6 +332,16 @@ func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) e
 		return err
 	}
 	return nil
+}
+
+// repaired reports whether p is a poison message of Millrace's consumer, which has got the event again since.
+func (m *marking) repaired(ctx context.Context, p *poisoned) (bool, error) {
+	original := header.OriginalOf(p.event.ID, func(key string) string { return p.event.Headers[key] })
+	if original == "" {
+		return false, nil
+	}
+	events, err := poisonview.Read(ctx, m.db, m.config.Schema, original)
+	return events[original].RepairedAt(m.consumer, p.event.ID), err
 }
 
 func (m *marking) flush(ctx context.Context) error {
