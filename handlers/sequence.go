@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/consumer/unapplied"
 )
 
 // ErrGap says that an event came before its predecessor. It is transient.
@@ -18,7 +19,8 @@ var ErrGap = sentinel.ErrGap
 var lockVersionSQL string
 
 // Sequence is a Projection for handlers that need version n-1 of an aggregate before version n. It expects the consumer to
-// receive every version, starting at 1. A topic that carries only some of an aggregate's events always has gaps.
+// receive every version, starting at 1. A topic that carries only some of an aggregate's events always has gaps. The version of
+// an operator's correction is no gap for a consumer that has skipped it.
 type Sequence struct {
 	// Projection stores the last applied version.
 	Projection Projection
@@ -82,6 +84,12 @@ func (s Sequence) Apply(
 
 // bridge applies the policy and returns the projection's resulting version.
 func (s Sequence) bridge(ctx context.Context, tx *sql.Tx, gap Gap) (last int64, err error) {
+	switch skipped, err := unapplied.All(ctx, tx, ErrNoTx, gap.Last+1, gap.Version-1); {
+	case err != nil:
+		return 0, fmt.Errorf("handlers: sequence %s: %w", s.Projection.Table, err)
+	case skipped:
+		return gap.Version - 1, nil
+	}
 	if s.OnGap != nil {
 		s.OnGap(ctx, gap)
 	}

@@ -10,6 +10,7 @@ import (
 	"errors"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/unapplied"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -49,6 +50,8 @@ func (t *soleTx) replaceOriginal() (needless bool, err error) {
 		return false, nil
 	case err != nil:
 		return false, err
+	case needless:
+		return true, unapplied.Note(t.ctx, t.tx, s.schema, e.Consumer, e.Headers)
 	}
-	return needless, s.release(t.ctx, t.tx, blocked)
+	return false, s.release(t.ctx, t.tx, blocked)
 }

@@ -94,7 +94,7 @@ var (
 		"retention_archive", "retention_cleaner", "retention_pace", "outbox_carrier",
 		"ledger_exception", "ledger_failure", "ledger_operation", "ledger_proof", "ledger_tally",
 		"ledger_current", "ledger_history", "ledger_listing",
-		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence", "outbox_kafka",
+		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence", "outbox_kafka", "inbox_unapplied_version",
 	}
 	sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
@@ -216,6 +216,7 @@ var rights = map[Purpose][]Right{
 		on("inbox", "UPDATE", "claimed_by claimed_until"),
 		on("inbox_key", "SELECT DELETE"), on("inbox_key", "INSERT", "consumer topic key_hash"), on("inbox_key", "UPDATE", "since"), // to lock it
 		on("inbox_duplicate", "INSERT", "consumer event_id kind topic kafka_partition kafka_offset"),
+		on("inbox_unapplied_version", "SELECT INSERT"),
 		on("inbox_offset", "SELECT INSERT"), on("inbox_offset", "UPDATE", "topic_id next_offset began_at recreated_at"),
 		// It notices a restore or a failover, and records what it skips on purpose.
 		on("inbox_identity", "SELECT"), on("inbox_purged", "SELECT"),

@@ -3,7 +3,7 @@
 -- $1 consumer, $2 the id of the row that the operator has corrected, $3 the original's event_id, $4 its topic, $5 SHA-256 of its
 -- payload, $6 the correction's event_id.
 -- Rows: none if the consumer has no such row. Otherwise whether the correction is needless, and the hash of the key that the original
--- has blocked until now, or null. Index: inbox_pkey.
+-- has blocked, or null. Index: inbox_pkey.
 with original as materialized (
   select i.consumer, i.event_id, i.state, i.key_hash,
          {{took_effect}} or (i.headers ->> 'millrace_replaced_by' <> $6::text) is true as needless
@@ -18,4 +18,4 @@ with original as materialized (
          headers = coalesce(i.headers, '{}') || jsonb_build_object('millrace_replaced_by', $6::text)
    where i.consumer = (select $1::text) and i.event_id = (select event_id from original where not needless)
 )
-select needless, case when state = 'parked' and not needless then key_hash end from original
+select needless, case when state = 'parked' then key_hash end from original
