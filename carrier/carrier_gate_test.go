@@ -194,8 +194,8 @@ func workForRelay(t *testing.T, s *shop) {
 	require.NoError(t, s.operator().Pause(t.Context(), outbox.Pause{Topic: s.topic, Reason: by.Reason}, false))
 	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 2)", s.topic)
 	testkit.Exec(t, s.db, "create publication "+s.name)
+	testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = 'sarama', assumed = false")
 	config := s.config(carrier.Debezium)
-	config.Partitioner = kafka.PartitionerSarama
 
 	refused, err := carrier.Switch(t.Context(), s.db, config, by)
 	require.ErrorIs(t, err, carrier.ErrObstacles)
@@ -209,6 +209,7 @@ func workForRelay(t *testing.T, s *shop) {
 
 func refusals(t *testing.T, s *shop) {
 	s.switchTo(carrier.Debezium)
+	require.Equal(t, "java f", testkit.Scan[string](t, s.db, "select concat_ws(' ', partitioner, assumed) from millrace.outbox_kafka"), "for later relays")
 	s.write(order("pending", 1))
 
 	require.ErrorIs(t, s.newRelay(false).Run(t.Context()), outbox.ErrCarrier)

@@ -146,7 +146,7 @@ func (s *shop) asRelay() *sql.DB {
 }
 
 func (s *shop) publisher() *kafka.Publisher {
-	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: s.kafka}, nil)
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: s.kafka, Partitioner: kafka.PartitionerJava}, nil)
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { publisher.Close() })
 	return publisher

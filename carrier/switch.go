@@ -32,7 +32,8 @@ type SwitchConfig struct {
 	// Kafka is required for a switch to Debezium, which reads the newest records of each topic to see how their keys were placed.
 	// It also reads the topics' size limits.
 	Kafka kafka.Connection
-	// Partitioner is that of your relays. Only the default, kafka.PartitionerJava, keeps keys on their partitions.
+	// Partitioner is that of your relays. Only kafka.PartitionerJava keeps keys on their partitions. The default is the one that a
+	// relay has stored in the outbox, or else Java's. A switch stores Java's.
 	Partitioner kafka.Partitioner
 
 	// Timeout limits the waits for open transactions, and for a connector that still reads an earlier period. The default is 1 min.
@@ -43,7 +44,6 @@ type SwitchConfig struct {
 
 func (c *SwitchConfig) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
-	c.Partitioner = cmp.Or(c.Partitioner, kafka.PartitionerJava)
 	c.Timeout = cmp.Or(c.Timeout, time.Minute)
 }
 

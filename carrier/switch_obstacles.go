@@ -1,12 +1,14 @@
 package carrier
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -72,8 +74,16 @@ func (s *switching) movedKeys(ctx context.Context, from string) (o obstacles, er
 	if from == s.To {
 		return nil, nil
 	}
-	o.add(s.Partitioner != kafka.PartitionerJava, "relays place keys by the rule %q and Debezium by %q, so keys would move to other partitions",
-		s.Partitioner, kafka.PartitionerJava)
+	stored, err := destination.Read(ctx, s.db, s.schema)
+	if err != nil {
+		return nil, err
+	}
+	if stored.Assumed { // the records below show what an earlier release has used
+		stored.Partitioner = string(kafka.PartitionerJava)
+	}
+	rule := cmp.Or(s.Partitioner, kafka.Partitioner(stored.Partitioner))
+	o.add(rule != kafka.PartitionerJava, "relays place keys by the rule %q and Debezium by %q, so keys would move to other partitions. "+
+		"To accept that, let the consumers finish, and set kafka.partitioner to %[2]q here and for every relay", rule, kafka.PartitionerJava)
 	if s.To == Relay { // a relay checks the number of partitions itself, and must not depend on Kafka to take over
 		return o, nil
 	}

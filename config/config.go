@@ -42,7 +42,7 @@ type Kafka struct {
 	SASL            SASL
 	AllowClearText  bool
 	Compression     string
-	Partitioner     string
+	Partitioner     string // empty = the outbox's
 	MaxMessageBytes int
 	MaxRequestBytes int // 0 = learnt from the brokers
 	DeliveryTimeout time.Duration

@@ -54,7 +54,7 @@ var keys = []key{
 	{name: "kafka.sasl.scope", initial: "", target: func(c *Config) any { return &c.Kafka.SASL.Scope }},
 	{name: "kafka.sasl.extensions", initial: "", target: func(c *Config) any { return &c.Kafka.SASL.Extensions }, check: extensions},
 	{name: "kafka.compression", initial: "none", target: func(c *Config) any { return &c.Kafka.Compression }, word: true, check: oneOf("none", "gzip", "snappy", "lz4", "zstd")},
-	{name: "kafka.partitioner", initial: "java", target: func(c *Config) any { return &c.Kafka.Partitioner }, word: true, check: oneOf("java", "sarama")},
+	{name: "kafka.partitioner", initial: "", target: func(c *Config) any { return &c.Kafka.Partitioner }, word: true, check: oneOf("", "java", "sarama")},
 	{name: "kafka.max_message_bytes", initial: 1_048_588, target: func(c *Config) any { return &c.Kafka.MaxMessageBytes }, check: between(1024, 1<<30)},
 	{name: "kafka.max_request_bytes", initial: 0, target: func(c *Config) any { return &c.Kafka.MaxRequestBytes }, check: requestBytes},
 	{name: "kafka.delivery_timeout", initial: time.Minute, target: func(c *Config) any { return &c.Kafka.DeliveryTimeout }, check: wholeMilliseconds(time.Second)},

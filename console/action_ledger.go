@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -40,7 +41,11 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 		topics = append(topics, e.Topic)
 	}
 	if publisher, ok := c.config.Publisher.(*kafka.Publisher); ok {
-		warnings, refusal := publisher.CheckPartitioner(ctx, topics...)
+		placing, err := destination.Follow(ctx, c.db, c.config.Schema)
+		if err != nil {
+			return err
+		}
+		warnings, refusal := publisher.CheckPartitioner(placing, topics...)
 		if refusal != nil {
 			warnings = append(warnings, "The repair will be refused: "+refusal.Error())
 		}

@@ -118,6 +118,9 @@ type Forwarder struct {
 //
 // Any message.Publisher works and gets one event per call. A [Producer], such as kafka.Publisher, gets whole batches and reports
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
+//
+// With kafka.Publisher, the outbox stores its partitioner and its Kafka cluster. A relay of another cluster sends nothing, until you
+// call [outbox.Operator.ConfirmCluster].
 func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger watermill.LoggerAdapter) (*Forwarder, error) {
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
@@ -139,9 +142,6 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 			return err
 		})
 	}
-	if broker, ok := publisher.(transport.Clustered); ok {
-		transport.ShareCluster(subscriber, broker)
-	}
 	if log, ok := publisher.(appender); ok {
 		if err := config.validateForLog(log.LogSchema()); err != nil {
 			return nil, fmt.Errorf("forwarder: invalid Config: %w", err)
@@ -155,13 +155,16 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	} else if config.Parallelism > 1 {
 		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because it works only with a Watermill publisher: remove it"), nil)
 	}
+	schema := cmp.Or(config.Outbox.Schema, outbox.DefaultSchema)
+	if own, ok := publisher.(transport.Clustered); ok {
+		sender.destination = &kafkaDestination{kafka: transport.KafkaOf(own), db: db, schema: schema, logger: logger, deciding: make(chan struct{}, 1)}
+		transport.SetKafka(subscriber, sender.destination.kafka, sender.destination.admit)
+	}
 	checker, isKafka := publisher.(keyChecker)
 	if isKafka {
 		sender.system = "kafka"
 	}
-	sender.move = &moveCheck{
-		broker: checker, db: db, schema: cmp.Or(config.Outbox.Schema, outbox.DefaultSchema), logger: logger, verdicts: map[string]keyVerdict{},
-	}
+	sender.move = &moveCheck{broker: checker, db: db, schema: schema, logger: logger, verdicts: map[string]keyVerdict{}}
 	router, err := route(subscriber, sender, config, logger)
 	if err != nil {
 		return nil, fmt.Errorf("forwarder: %w", err)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	_ "embed"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -33,8 +35,8 @@ type keyChecker interface {
 	CheckKeys(ctx context.Context, topic string, msg *message.Message) error
 }
 
-// moveCheck looks for mistakes in a move from plain Watermill. It holds a topic whose keys would move to other partitions, and logs
-// the tables that may have rows left.
+// moveCheck looks for mistakes in a move from another producer. It holds a topic whose keys would move to other partitions, and logs
+// the tables of watermill-sql that may have rows left.
 type moveCheck struct {
 	broker keyChecker // nil if the publisher cannot tell
 	db     *sql.DB
@@ -51,8 +53,16 @@ type keyVerdict struct {
 	at      time.Time
 }
 
+// passed reports whether check has let a batch of the topic pass.
+func (c *moveCheck) passed(topic string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	verdict, known := c.verdicts[topic]
+	return known && verdict.refusal == nil
+}
+
 // check returns the reason why the batch must not be sent. A topic that has passed once is not checked again.
-func (c *moveCheck) check(b *outbox.Batch) error {
+func (c *moveCheck) check(ctx context.Context, b *outbox.Batch) error {
 	c.mu.Lock()
 	verdict, known := c.verdicts[b.Topic()]
 	c.mu.Unlock()
@@ -65,7 +75,11 @@ func (c *moveCheck) check(b *outbox.Batch) error {
 	}
 	// event.New sets a version. An event without one comes from code that was written for plain Watermill.
 	if _, versioned := msg.Metadata[event.VersionKey]; !versioned {
-		if err = c.compare(b, msg); err != nil && !keysMove(err) {
+		c.listed.Do(func() { c.logOldTables(ctx) })
+	}
+	// Several services can write dead-letter records to one topic, and their order does not matter.
+	if c.broker != nil && !strings.HasPrefix(msg.Metadata[event.IDKey], header.DeadLetterPrefix) {
+		if err = c.compare(ctx, b, msg); err != nil && !keysMove(err) {
 			return err
 		}
 	}
@@ -75,22 +89,7 @@ func (c *moveCheck) check(b *outbox.Batch) error {
 	return err
 }
 
-func (c *moveCheck) compare(b *outbox.Batch, msg *message.Message) error {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancel(b.Context())
-	defer cancel()
-	watching.Go(func() {
-		select {
-		case <-b.Ended(): // a silent broker must not keep the router from closing
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	c.listed.Do(func() { c.logOldTables(ctx) })
-	if c.broker == nil {
-		return nil
-	}
+func (c *moveCheck) compare(ctx context.Context, b *outbox.Batch, msg *message.Message) error {
 	refusal := c.broker.CheckKeys(ctx, b.Topic(), msg)
 	if !keysMove(refusal) {
 		return refusal

@@ -25,12 +25,10 @@ type Publisher struct {
 	producer   *producer.Producer
 	inspecting chan struct{} // a semaphore that limits how many topics CheckKeys reads at once
 
-	partitionerGiven bool // the user has set a Partitioner, so CheckPartitioner checks nothing
-
 	clusterSlot //nolint:unused // package transport reaches it through a promoted method
 }
 
-// clusterSlot tells a relay which cluster the publisher sends to. Only package transport can read it.
+// clusterSlot tells a relay the publisher's cluster and partitioner. Only package transport can read it.
 type clusterSlot = transport.Cluster //nolint:unused // as its field
 
 var _ message.Publisher = (*Publisher)(nil)
@@ -40,7 +38,6 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
-	partitionerGiven := config.Partitioner != ""
 	config.setDefaults()
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("kafka: invalid PublisherConfig: %w", err)
@@ -49,10 +46,10 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if err != nil {
 		return nil, fmt.Errorf("kafka: compression: %w", err)
 	}
-	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce), partitionerGiven: partitionerGiven}
+	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce)}
 	_, own := config.Marshaler.(Marshaler)
 	p.producer, err = producer.New(producer.Config{
-		Connect: p.connect, Record: p.record, OtherKeys: !own, Partition: config.Partitioner.partition, Compressor: compressor,
+		Connect: p.connect, Record: p.record, OtherKeys: !own, Partition: p.partition, Compressor: compressor,
 		ClientID: config.Connection.ClientID, MaxMessageBytes: config.MaxMessageBytes, MaxRequestBytes: config.MaxRequestBytes,
 		ChunkSize: config.ChunkSize, DeliveryTimeout: config.DeliveryTimeout, CloseTimeout: config.CloseTimeout,
 		MetadataMaxAge: config.MetadataMaxAge, AllowAutoTopicCreation: config.AllowAutoTopicCreation, CheckPartitions: config.CheckPartitions,
@@ -60,7 +57,10 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	if err != nil {
 		return nil, fmt.Errorf("kafka: make client: %w", err)
 	}
-	transport.SetCluster(p, p.producer.ClusterID, p.producer.WhyWait)
+	transport.SetKafka(p, &transport.Kafka{
+		AskCluster: p.producer.AskCluster, Look: p.look, Cluster: p.producer.Cluster, WhyWait: p.producer.WhyWait,
+		Partitioner: string(config.Partitioner), Recognise: p.recognise,
+	}, nil)
 	return p, nil
 }
 
@@ -114,6 +114,11 @@ func (p *Publisher) Partitions(ctx context.Context, topic string) (int32, error)
 		return 0, fmt.Errorf("kafka: partitions of %q: %w", topic, err)
 	}
 	return n, nil
+}
+
+func (p *Publisher) look(ctx context.Context, topic string) error {
+	_, err := p.Partitions(transport.OnlyLook(ctx), topic)
+	return err
 }
 
 // Shared returns a view of the publisher whose Close does nothing. Give it to the handlers of a Watermill router, which closes a

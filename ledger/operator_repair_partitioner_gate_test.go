@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -17,16 +18,17 @@ import (
 func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		partitions     int
-		records, given kafka.Partitioner
-		refused        bool
-		warnings       int
+		partitions             int
+		records, given, stored kafka.Partitioner
+		refused                bool
+		warnings               int
 	}{
-		"records of sarama": {partitions: 3, records: kafka.PartitionerSarama, refused: true},
-		"overruled":         {partitions: 3, records: kafka.PartitionerSarama, given: kafka.PartitionerJava},
-		"records of Java":   {partitions: 3, records: kafka.PartitionerJava},
-		"no records":        {partitions: 3, warnings: 1},
-		"one partition":     {partitions: 1},
+		"records of sarama":  {partitions: 3, records: kafka.PartitionerSarama, refused: true},
+		"overruled":          {partitions: 3, records: kafka.PartitionerSarama, given: kafka.PartitionerJava},
+		"records of Java":    {partitions: 3, records: kafka.PartitionerJava},
+		"no records":         {partitions: 3, warnings: 1},
+		"stored, no records": {partitions: 7, stored: kafka.PartitionerSarama},
+		"one partition":      {partitions: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -43,6 +45,9 @@ func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 			for relay, n := publisher(c.records), 0; c.records != "" && n < 10; n++ {
 				require.NoError(t, relay.Publish(s.topic, event.New("changed", nil, event.PartitionKey(fmt.Sprint(n)))))
 			}
+			if c.stored != "" {
+				testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = $1, assumed = false", string(c.stored))
+			}
 			log := watermill.NewCaptureLogger()
 			l, err := ledger.New(s.db, s.bare(), log)
 			require.NoError(t, err)
@@ -55,6 +60,11 @@ func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 			} else {
 				require.NoError(t, err)
 				require.EqualValues(t, 1, report.Sent)
+			}
+			if c.stored != "" {
+				format, err := kafka.InspectTopic(t.Context(), s.connection(), s.topic, nil)
+				require.NoError(t, err)
+				require.Equal(t, []kafka.Partitioner{c.stored}, format.Partitioners)
 			}
 		})
 	}

@@ -2,69 +2,99 @@ package outbox
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/database/destination"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
-	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
-// clusterPause is the time between two questions for the cluster's id. The brokers' address can move to another cluster.
-const clusterPause = 30 * time.Second
+// clusterPatience is how long a starting session waits for the brokers' answer. Without one, it registers, and the forwarder compares
+// the clusters before the first send.
+const clusterPatience = 2 * time.Second
 
-var clustersDiffer = outage.Lines{
-	Begins: "The relays of this outbox send to different Kafka clusters",
-	Lasts:  "The relays of this outbox still send to different Kafka clusters",
-	Ends:   "No other relay reports a different Kafka cluster any more",
+var otherClusterLines = outage.Lines{
+	Begins: "This relay sends nothing, because the outbox belongs to another Kafka cluster",
+	Lasts:  "This relay still sends nothing, because the outbox belongs to another Kafka cluster",
+	Ends:   "The outbox belongs to this relay's Kafka cluster now",
 }
 
-// compareClusters logs live relays that send to another Kafka cluster, until ctx ends. It refuses nothing, because a planned move looks
-// the same. A relay that is alone asks and stores nothing.
-func (s *session) compareClusters(ctx context.Context, ask transport.AskCluster) {
-	var own string
-	var asked time.Time
-	for {
-		var live []tables.RelayEntry
-		select {
-		case live = <-s.keeper.live:
-		case <-ctx.Done():
+// checkCluster returns transport.ErrOtherCluster if the relay must not register. A registered relay would count when the others
+// divide the shards.
+func (s *Subscriber) checkCluster(ctx context.Context, closing <-chan struct{}) error {
+	kafka := transport.KafkaOf(s)
+	if kafka == nil {
+		return nil
+	}
+	asking, cancel := context.WithTimeout(ctx, clusterPatience)
+	defer cancel()
+	answer := make(chan error, 1)
+	go func() { answer <- kafka.AskCluster(asking) }()
+	var err error
+	select {
+	case err = <-answer:
+	case <-closing:
+		cancel()
+		err = <-answer
+	}
+	if err != nil { // a failed send has its own line
+		s.logger.Debug("The brokers have not named their cluster", watermill.LogFields{"error": err.Error()})
+	}
+	ctx, cancel = context.WithTimeout(ctx, s.config.Lease)
+	defer cancel()
+	if err := transport.Admit(ctx, s); err != nil {
+		return fmt.Errorf("outbox: %w", explain(err))
+	}
+	s.outages.clusters.Ended(s.logger, otherClusterLines, nil)
+	return nil
+}
+
+// watchCluster ends the session when the outbox gets another cluster, or the brokers turn out to be one. It also lets the forwarder
+// notice another partitioner. It returns when ctx ends.
+func (s *session) watchCluster(ctx context.Context, kafka *transport.Kafka) {
+	var stored string
+	for backoff.Sleep(ctx, s.register.Lease/3) == nil {
+		bounded, cancel := context.WithTimeout(ctx, s.register.Lease)
+		err := transport.Admit(bounded, s.sub)
+		if own := kafka.Cluster(); err == nil && own != stored && own != transport.NoClusterID {
+			if err = s.register.StoreCluster(bounded, own); err == nil {
+				stored = own
+			}
+		}
+		cancel()
+		if errors.Is(err, transport.ErrOtherCluster) {
+			s.keeper.expire(err)
 			return
 		}
-		if len(live) > 1 && time.Since(asked) >= clusterPause {
-			own, asked = s.renewCluster(ctx, ask, own), time.Now()
+		if err != nil { // outages and missing rights have their own lines
+			s.sub.logger.Debug("The relay's cluster was not checked", watermill.LogFields{"error": err.Error()})
 		}
-		var err error
-		differs := func(r tables.RelayEntry) bool { return r.ID != s.register.RelayID && otherCluster(own, r) }
-		if n := slices.IndexFunc(live, differs); n >= 0 {
-			err = fmt.Errorf("this relay has cluster %q, and relay %q has %q, but each event reaches only one: unless you are moving to another "+
-				"cluster, correct the brokers' address, or give each cluster its own Schema", own, live[n].Name, live[n].ClusterID)
-		}
-		s.sub.outages.clusters.Note(s.sub.logger, clustersDiffer, err)
 	}
 }
 
-// otherCluster reports whether both clusters are known, and differ.
-func otherCluster(own string, r tables.RelayEntry) bool {
-	return own != "" && r.ClusterID != "" && r.ClusterID != own
-}
-
-// renewCluster returns the id of this relay's cluster, and stores it unless it equals stored. After a failure, it returns stored.
-func (s *session) renewCluster(ctx context.Context, ask transport.AskCluster, stored string) string {
-	asking, cancel := context.WithTimeout(ctx, finalBound)
-	defer cancel()
-	id, err := ask(asking)
-	if err == nil && id != stored {
-		storing, cancel := context.WithTimeout(ctx, finalBound) // during an outage, asking has used all its time
-		defer cancel()
-		err = s.register.StoreCluster(storing, id)
+// ConfirmCluster moves the outbox to the Kafka cluster with this id, which a refused relay names in its log. An outbox belongs to the
+// cluster of its first relay, and relays of other clusters send nothing.
+//
+// Within a third of their lease, the relays of the earlier cluster stop, and those of this one start. Sent events are not sent again.
+//
+// It returns ErrConfirmed if the outbox has this cluster already. A dry run only checks whether the call would succeed.
+func (o *Operator) ConfirmCluster(ctx context.Context, id, reason string, dryRun bool) error {
+	if id == "" || !postgres.IsText(id) {
+		return fmt.Errorf("outbox: confirm: %q is no cluster's id", id)
 	}
-	if err != nil { // outages and missing rights have their own lines
-		s.sub.logger.Debug("The relay's cluster was not stored", watermill.LogFields{"error": err.Error()})
-		return stored
-	}
-	return id
+	return o.changeControl(ctx, "confirm", reason, dryRun, func(ctx context.Context, tx *sql.Tx) (audited, error) {
+		before, err := destination.Read(ctx, tx, o.config.Schema)
+		if err != nil {
+			return audited{}, explain(err)
+		}
+		result, err := destination.StoreCluster(ctx, tx, o.config.Schema, id, true)
+		return audited{"cluster " + id, map[string]any{"cluster": id, "before": before.Cluster}}, changedOne(result, err, "cluster "+id, ErrConfirmed)
+	})
 }

@@ -84,7 +84,7 @@ func (p *Partitions) Check(topic string, partitions int32) error {
 	return nil
 }
 
-// ErrConfirmed means that this number of partitions is confirmed already, or that nothing has been sent to the topic yet.
+// ErrConfirmed means that this cluster or number of partitions is confirmed already, or that nothing has been sent to the topic yet.
 var ErrConfirmed = errors.New("confirmed already, or never sent to")
 
 // ConfirmPartitions lets relays send to a topic again after its number of partitions has changed: see Partitions. Call it after

@@ -51,6 +51,11 @@ func spareFor(c tables.Census, relayID string) string {
 	return spare.ID
 }
 
+// otherCluster reports whether both clusters are known, and differ. Only a relay of an earlier release registers with another cluster.
+func otherCluster(own string, r tables.RelayEntry) bool {
+	return own != "" && r.ClusterID != "" && r.ClusterID != own
+}
+
 // noteSpare records a result of spareFor.
 func (t *turn) noteSpare(id string) {
 	if id != t.spare {

@@ -7,6 +7,9 @@ with recorded as (
          carried_until = greatest(carried_until, (select max((select max(o.position) from {{schema}}.outbox o where o.shard = s.shard))
                                                     from {{schema}}.outbox_shard s))
   returning publication, slot
+), placed as ( -- Debezium has Java's partitioner, and relays must continue with it
+  insert into {{schema}}.outbox_kafka (partitioner, assumed) values ('java', false)
+  on conflict (one) do update set partitioner = 'java', assumed = false
 )
 insert into {{schema}}.audit (actor, action, subject, reason, detail)
 select $3::text, 'carrier.switch', $1::text, $4::text,

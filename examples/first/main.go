@@ -16,7 +16,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -31,7 +30,6 @@ func main() {
 
 func run(ctx context.Context) error {
 	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
-	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay where watermill-kafka put them
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	if err != nil {
 		return err

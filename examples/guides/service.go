@@ -11,14 +11,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
 // Serve runs the shop until ctx ends. newServer returns the public server, whose requests may publish.
 func Serve(ctx context.Context, databaseURL string, brokers []string, newServer func(Millrace) *http.Server, private *http.ServeMux) error {
 	config := pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}
-	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay where watermill-kafka put them
 	p, err := pipeline.Open(ctx, databaseURL, config, nil)
 	if err != nil {
 		return err

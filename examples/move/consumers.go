@@ -10,7 +10,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -30,10 +29,9 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 	db, databaseURL, brokers, poisonTopic, processorConfig := s.DB, s.DatabaseURL, s.Brokers, s.PoisonTopic, s.Processor
 
 	config := pipeline.Config{Brokers: brokers, CloseTimeout: 5 * time.Second}
-	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
-	config.Forwarder.Outbox.DirectURL = databaseURL        // a commit wakes the relay, which otherwise polls
-	config.Upkeep.Mode = pipeline.UpkeepOn                 // finds lost events, and deletes rows after 14 days
-	config.DeadLetterTopic = poisonTopic                   // gets a copy of each event that a moved handler gives up
+	config.Forwarder.Outbox.DirectURL = databaseURL // a commit wakes the relay, which otherwise polls
+	config.Upkeep.Mode = pipeline.UpkeepOn          // finds lost events, and deletes rows after 14 days
+	config.DeadLetterTopic = poisonTopic            // gets a copy of each event that a moved handler gives up
 	p, err := pipeline.New(db, config, logger)
 	if err != nil {
 		return err

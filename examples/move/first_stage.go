@@ -6,15 +6,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
 // OpenOnKafka opens the pipeline of a service that comes from watermill-kafka.
 func OpenOnKafka(ctx context.Context, databaseURL string, brokers []string, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
 	config := pipeline.Config{Brokers: brokers}
-	config.CloseTimeout = 5 * time.Second                  // a stop then fits into Kubernetes' 30 s
-	config.Publisher.Partitioner = kafka.PartitionerSarama // keys stay on their partitions
+	config.CloseTimeout = 5 * time.Second // a stop then fits into Kubernetes' 30 s
 	return pipeline.Open(ctx, databaseURL, config, logger)
 }
 

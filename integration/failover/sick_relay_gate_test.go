@@ -24,10 +24,7 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-const (
-	gaveWay = "cannot send, so it leaves its shard"
-	differ  = "different Kafka clusters"
-)
+const gaveWay = "cannot send, so it leaves its shard"
 
 func oneShard(t *testing.T) *sql.DB {
 	t.Helper()
@@ -138,48 +135,6 @@ func TestOnlyARelayThatCanSendNothingGivesWay(t *testing.T) {
 		require.Zero(t, r.owner.Stats().Parked+r.spare.Stats().Parked+r.spare.Stats().Takeovers)
 		require.Less(t, len(r.owner.log.Errors("")), 4, r.owner.log.String())
 	}
-}
-
-func TestRelaysOfDifferentClustersSaySoAndKeepSending(t *testing.T) {
-	t.Parallel()
-	db := oneShard(t)
-	on := func(id string) *relay {
-		return startRelay(t, db, kafkaAt(t, clusterNamed(t, id).ListenAddrs()...), outbox.SubscriberConfig{Lease: 3 * time.Second})
-	}
-	own, twin := on("own"), on("own")
-	unknown := startRelay(t, db, &broker{}, outbox.SubscriberConfig{})
-	testkit.AwaitQuery(t, db, 2, patience, tick, "select count(cluster_id) from millrace.outbox_relay")
-
-	stray := on("other")
-	for _, r := range []*relay{own, twin, stray} {
-		testkit.Eventually(t, func() bool { return r.log.Errors(differ) != nil }, patience, tick)
-		require.Regexp(t, `"own".*"other"|"other".*"own"`, r.log.Errors(differ)[0])
-	}
-	testkit.Exec(t, db, insertOrder, "1")
-	awaitSent(t, db)
-	require.NoError(t, stray.Close())
-	testkit.Eventually(t, func() bool { return own.log.Texts("No other relay reports a different") != nil }, patience, tick)
-	require.Empty(t, unknown.log.Errors(differ))
-}
-
-// A relay that is alone stores no cluster, and its brokers no longer answer when the other relay appears.
-func TestARelayThatLostItsClusterWhileAloneGivesNoWayToAnotherCluster(t *testing.T) {
-	t.Parallel()
-	db := oneShard(t)
-	cluster := clusterNamed(t, "own")
-	own := startRelay(t, db, kafkaAt(t, cluster.ListenAddrs()...), outbox.SubscriberConfig{})
-	testkit.Exec(t, db, insertOrder, "1")
-	awaitSent(t, db)
-	cluster.Close()
-	testkit.Exec(t, db, insertOrder, "2")
-	testkit.Eventually(t, func() bool { return own.log.Errors("a send has been open") != nil }, patience, tick) // its turn is over
-
-	stray := startRelay(t, db, kafkaAt(t, clusterNamed(t, "other").ListenAddrs()...), outbox.SubscriberConfig{})
-	testkit.Eventually(t, func() bool {
-		return own.log.Texts(gaveWay) != nil || own.log.Errors(differ) != nil && stray.log.Errors(differ) != nil
-	}, patience, tick)
-	require.Empty(t, own.log.Texts(gaveWay))
-	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_receipt"))
 }
 
 func clusterNamed(t *testing.T, id string) *kfake.Cluster {

@@ -23,3 +23,16 @@ func OnlyLook(ctx context.Context) context.Context { return context.WithValue(ct
 
 // IsOnlyLook reports whether the context comes from OnlyLook.
 func IsOnlyLook(ctx context.Context) bool { return ctx.Value(lookKey{}) != nil }
+
+type partitionerKey struct{}
+
+// WithPartitioner returns a context for messages that carries their outbox's partitioner.
+func WithPartitioner(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, partitionerKey{}, name)
+}
+
+// Partitioner returns that name, or "" if it is unknown.
+func Partitioner(ctx context.Context) string {
+	name, _ := ctx.Value(partitionerKey{}).(string)
+	return name
+}

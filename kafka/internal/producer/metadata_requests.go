@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
@@ -31,7 +32,7 @@ type lookups struct {
 	waiting         []*lookup
 	running, closed bool
 	addresses       map[int32]string // by broker id
-	clusterID       string           // of the last answer that had one
+	clusterID       string           // of the last answer
 }
 
 // lookup is one metadata request. topics and err hold its result once done is closed.
@@ -133,26 +134,25 @@ func (l *lookups) remember(response *kmsg.MetadataResponse) {
 	for _, broker := range response.Brokers {
 		l.addresses[broker.NodeID] = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 	}
-	if response.ClusterID != nil {
-		l.clusterID = *response.ClusterID
-	}
+	l.clusterID = transport.ClusterName(response.ClusterID)
 }
 
-// ClusterID asks the brokers for their cluster's id. If they do not answer, it returns the id of their last answer. It fails only
-// if it has never learned an id.
-func (p *Producer) ClusterID(ctx context.Context) (string, error) {
+// AskCluster asks the brokers for their cluster's id, which Cluster then returns.
+func (p *Producer) AskCluster(ctx context.Context) error {
 	request := kmsg.NewPtrMetadataRequest()
 	request.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all topics
 	response, err := ask.Metadata(ctx, p.client, request)
 	if err == nil {
 		p.lookups.remember(response)
 	}
+	return err
+}
+
+// Cluster returns the cluster's id in the brokers' last answer, or "" before the first.
+func (p *Producer) Cluster() string {
 	p.lookups.mu.Lock()
 	defer p.lookups.mu.Unlock()
-	if p.lookups.clusterID == "" {
-		return "", err
-	}
-	return p.lookups.clusterID, nil
+	return p.lookups.clusterID
 }
 
 // address returns the broker's host:port from the last answer that listed it, or "".

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
@@ -47,6 +48,18 @@ func (j *job) sql(template string) string { return postgres.Statement(template, 
 // transaction has no limit for a statement, because one statement copies the whole backlog.
 func (j *job) transaction() postgres.Tx {
 	return postgres.Tx{Idle: idleLimit, Lock: max(j.wait, idleLimit), Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled}
+}
+
+// partitioner returns the setting, or else the partitioner that relays without it use.
+func (j *job) partitioner(ctx context.Context) (string, error) {
+	if given := j.config.Kafka.Partitioner; given != "" {
+		return given, nil
+	}
+	stored, err := destination.Read(ctx, j.db, j.config.Schema)
+	if postgres.State(err) == postgres.UndefinedTable { // a plan can come before the first migration
+		return destination.OfNewOutbox, nil
+	}
+	return stored.Partitioner, err
 }
 
 // proceed reports whether the change may follow its examination.

@@ -296,11 +296,15 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	if r.AllowKeyChange {
 		complainf = j.report.notef
 	}
+	partitioner, err := j.partitioner(ctx)
+	if err != nil {
+		return err
+	}
 	switch {
 	case len(t.Partitioners) == 0:
 		complainf("The keys of topic %s fit neither value of kafka.partitioner, so they would move. To accept that, add --allow-key-change.", topic)
-	case !slices.Contains(t.Partitioners, j.config.Kafka.Partitioner):
-		complainf("The keys of topic %s would move. Set MILLRACE_KAFKA_PARTITIONER=%s here and for every relay (kafka.PublisherConfig.Partitioner).",
+	case !slices.Contains(t.Partitioners, partitioner):
+		complainf("The keys of topic %s would move. Set MILLRACE_KAFKA_PARTITIONER=%s here and for the relays (kafka.PublisherConfig.Partitioner).",
 			topic, t.Partitioners[0])
 	}
 	if format.Keyed == 0 {

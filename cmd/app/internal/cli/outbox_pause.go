@@ -96,33 +96,43 @@ type outboxConfirmReport struct {
 
 func newOutboxConfirm(a *app) *cobra.Command {
 	var (
-		topic, reason string
-		partitions    int32
-		dryRun        bool
+		topic, cluster, reason string
+		partitions             int32
+		dryRun                 bool
 	)
 	cmd := &cobra.Command{
-		Use:   "confirm --topic TOPIC --partitions N",
-		Short: "Confirm a topic's changed number of partitions",
+		Use:   "confirm --topic TOPIC --partitions N | --cluster ID",
+		Short: "Confirm a topic's changed number of partitions, or a move to another Kafka cluster",
 		Long: `Adding partitions moves keys to other partitions, which could reorder their events. So relays hold the topic until you
 confirm the count. Wait until "millrace lag" shows 0 for all groups, then confirm. The waiting events are sent in order.
 
-Exit codes: 5 no such topic, 6 the topic has another count, the count is already confirmed, or no event was ever sent
-there.`,
+An outbox belongs to one Kafka cluster. A relay of another cluster sends nothing, and logs that cluster's id. If the move
+is planned, confirm that id. The relays of the earlier cluster then stop sending. Sent events are not sent again.
+
+Exit codes: 5 no such topic, 6 the topic has another count, the count or cluster is already confirmed, or no event was
+ever sent to the topic.`,
 		Args: command.NoArgs,
 		PreRunE: func(*cobra.Command, []string) error {
-			if topic == "" || partitions < 1 {
-				return command.Usage(errors.New("give --topic TOPIC and --partitions N, the topic's current number of partitions"))
+			if cluster == "" && (topic == "" || partitions < 1) || cluster != "" && (topic != "" || partitions != 0) {
+				return command.Usage(errors.New("give --topic TOPIC and --partitions N, the topic's current number of partitions, or only --cluster ID"))
 			}
 			return nil
 		},
 	}
 	cmd.RunE = a.Run(func(cmd *cobra.Command, _ []string) error {
 		a.Resume = "Run the command again. It changes everything or nothing."
-		n := command.Need{Postgres: true, Kafka: true, Tables: true}
+		n := command.Need{Postgres: true, Kafka: cluster == "", Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 			o, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: c.Schema, Actor: cmd.Flag("actor").Value.String()})
 			if err != nil {
 				return command.Usage(err)
+			}
+			if cluster != "" {
+				if err := o.ConfirmCluster(ctx, cluster, reason, dryRun); err != nil {
+					return err
+				}
+				report := clusterConfirmReport{cluster, dryRun}
+				return a.Document(report, report.show)
 			}
 			if err := hasPartitions(ctx, c, topic, partitions); err != nil {
 				return err
@@ -135,6 +145,7 @@ there.`,
 		})
 	})
 	cmd.Flags().StringVar(&topic, "topic", "", "the topic")
+	cmd.Flags().StringVar(&cluster, "cluster", "", "id of the Kafka cluster that gets all events from now on")
 	cmd.Flags().Int32Var(&partitions, "partitions", 0, "the topic's current number of partitions")
 	cmd.Flags().StringVar(&reason, "reason", "", "reason to record in the audit")
 	cmd.Flags().String("actor", operator(), "name to record in the audit")
@@ -168,4 +179,13 @@ func hasPartitions(ctx context.Context, c config.Config, topic string, partition
 func (r outboxConfirmReport) show(t table.Writer) {
 	done := wouldBe(r.DryRun, "confirmed")
 	t.AppendRow(table.Row{"topic " + r.Topic, r.Partitions, "partitions " + done})
+}
+
+type clusterConfirmReport struct {
+	Cluster string `json:"cluster"`
+	DryRun  bool   `json:"dry_run"`
+}
+
+func (r clusterConfirmReport) show(t table.Writer) {
+	t.AppendRow(table.Row{"cluster " + r.Cluster, wouldBe(r.DryRun, "confirmed")})
 }

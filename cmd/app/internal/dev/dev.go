@@ -34,6 +34,8 @@ import (
 // usualConsole is the default of the setting console.listen. Another project's dev may be there already.
 const usualConsole = "127.0.0.1:8480"
 
+const forgetClusterSQL = `update {{schema}}.outbox_kafka set cluster_id = null`
+
 // Console serves the web console while work runs.
 type Console func(ctx context.Context, db *sql.DB, c config.Config, work func(context.Context) error) error
 
@@ -140,6 +142,11 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 	defer func() { err = errors.Join(err, db.Close()) }()
 	if err := d.shards.Up(ctx, d.App, db, migrations.Config{Schema: c.Schema}); err != nil {
 		return 0, err
+	}
+	if s.OwnPostgres && s.OwnKafka { // --kafka can have chosen the other broker of the state directory
+		if _, err := postgres.Exec(ctx, db, postgres.Statement(forgetClusterSQL, c.Schema)); err != nil {
+			return 0, err
+		}
 	}
 	// The user's command needs all of this while it shuts down, so a signal does not end it.
 	lasting, stop := context.WithCancel(context.WithoutCancel(ctx))

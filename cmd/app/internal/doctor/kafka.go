@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/millrace-go/millrace/kafka"
 )
 
 const autoCreate = "auto.create.topics.enable"
@@ -97,16 +96,12 @@ const (
 var producer = subject{
 	kafkaClient: true,
 	names:       []string{"producer.acks", "producer.partitioner", "producer.compression", "producer.max_message_bytes"},
-	look: func(_ context.Context, e *examination) ([]Check, error) {
+	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		p := e.config.Publisher
-		partitioner := "java: murmur2, as Kafka's own clients place keys"
-		if p.Partitioner == kafka.PartitionerSarama {
-			partitioner = "sarama: FNV-1a, as sarama and stock watermill-kafka place keys; writers with Kafka's Java client place them elsewhere"
-		}
 		return []Check{
 			ok("producer.acks", "Millrace's publisher always waits for every in-sync replica. %s. With watermill-kafka's, set Producer.RequiredAcks "+
 				"to sarama.WaitForAll: its default can lose events", otherPublisher),
-			ok("producer.partitioner", "%s. %s", partitioner, ownSetting),
+			ok("producer.partitioner", "%s. %s", e.partitioner(ctx), ownSetting),
 			ok("producer.compression", "%s. %s", p.Compression, ownSetting),
 			ok("producer.max_message_bytes", "%d, before compression; a larger event is quarantined. %s", p.MaxMessageBytes, ownSetting),
 		}, nil

@@ -49,8 +49,11 @@ var relays = subject{
 			return nil, err
 		}
 		if len(clusters) > 1 {
-			found[0] = failed("outbox.relays", "the relays send to different Kafka clusters, and each event reaches only one: %s. Unless you are moving "+
-				"to another cluster, correct the brokers' address, or give each cluster its own schema", strings.Join(clusters[:min(len(clusters), maxHolders)], ", "))
+			found[0] = failed("outbox.relays", "the relays send to different Kafka clusters, and each event reaches only one: %s. Upgrade "+
+				"all relays, and correct the brokers' address or give each cluster its own schema", strings.Join(clusters[:min(len(clusters), maxHolders)], ", "))
+		}
+		if err := e.otherCluster(ctx); err != nil {
+			found[0] = failed("outbox.relays", "%s", err)
 		}
 		switch {
 		case len(lagging) > 0 && live == 0:

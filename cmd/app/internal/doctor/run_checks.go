@@ -83,7 +83,6 @@ func (c *Config) setDefaults() {
 	c.Window.Dedup = cmp.Or(c.Window.Dedup, inbox.DefaultDedupWindow)
 	c.LongTransaction = cmp.Or(c.LongTransaction, 5*time.Minute)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
-	c.Publisher.Partitioner = cmp.Or(c.Publisher.Partitioner, kafka.PartitionerJava)
 	c.Publisher.Compression = cmp.Or(c.Publisher.Compression, kafka.CompressionNone)
 	c.Publisher.MaxMessageBytes = cmp.Or(c.Publisher.MaxMessageBytes, kafka.DefaultMaxMessageBytes)
 }

@@ -31,7 +31,7 @@ func Run(ctx context.Context, databaseURL string, brokers []string, topic string
 	defer pool.Close()
 	db := pgxtx.OpenDB(pool)
 	defer db.Close()
-	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: brokers}, Partitioner: kafka.PartitionerSarama}, logger)
+	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: brokers}}, logger)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func Run(ctx context.Context, databaseURL string, brokers []string, topic string
 		return err
 	}
 	defer db.Close()
-	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: brokers}, Partitioner: kafka.PartitionerSarama}, logger)
+	producer, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: kafka.Connection{Brokers: brokers}}, logger)
 	if err != nil {
 		return err
 	}

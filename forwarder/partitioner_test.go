@@ -1,0 +1,178 @@
+package forwarder_test
+
+import (
+	"database/sql"
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+const (
+	placedKeys        = 30
+	storedPartitioner = "select concat_ws(' ', partitioner, assumed) from millrace.outbox_kafka"
+)
+
+func toKafka(t *testing.T, brokers []string, config kafka.PublisherConfig) *kafka.Publisher {
+	t.Helper()
+	config.Connection.Brokers, config.CloseTimeout = brokers, time.Second
+	publisher, err := kafka.NewPublisher(config, nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, publisher.Close()) })
+	return publisher
+}
+
+// writeKeys writes an event with a version for each key.
+func writeKeys(t *testing.T, db *sql.DB, topic string) {
+	t.Helper()
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, metadata)
+		select gen_random_uuid(), $1, n, '{"event_version": "1"}' from generate_series(1, $2::int) n`, topic, placedKeys)
+}
+
+func relayOnce(t *testing.T, db *sql.DB, publisher *kafka.Publisher) (int, error) {
+	t.Helper()
+	f, err := forwarder.NewForwarder(db, publisher, forwarder.Config{}, nil)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, f.Close()) }()
+	return f.RunOnce(t.Context(), 1000)
+}
+
+// relayKeys writes and sends an event for each key.
+func relayKeys(t *testing.T, db *sql.DB, topic string, config kafka.PublisherConfig) {
+	t.Helper()
+	writeKeys(t, db, topic)
+	sent, err := relayOnce(t, db, toKafka(t, testkit.Kafka(t), config))
+	require.NoError(t, err)
+	require.Equal(t, placedKeys, sent)
+}
+
+// publishKeys sends a message for each key, without an outbox.
+func publishKeys(t *testing.T, topic string, partitioner kafka.Partitioner) {
+	t.Helper()
+	publisher := toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{Partitioner: partitioner})
+	for n := range placedKeys {
+		require.NoError(t, publisher.Publish(topic, event.New("placed", nil, event.PartitionKey(strconv.Itoa(n+1)))))
+	}
+}
+
+func requireKeysStayed(t *testing.T, topic string, rounds int) {
+	t.Helper()
+	records, places := testkit.ReadTopic(t, topic), map[string]bool{}
+	for _, r := range records {
+		places[fmt.Sprint(string(r.Key), "@", r.Partition)] = true
+	}
+	require.Len(t, records, rounds*placedKeys)
+	require.Len(testkit.Promise(t), places, placedKeys, "each key has one partition")
+}
+
+func TestANewOutboxPlacesKeysAsWatermillKafkaDoes(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+	publishKeys(t, topic, kafka.PartitionerSarama)
+	relayKeys(t, db, topic, kafka.PublisherConfig{})
+	requireKeysStayed(t, topic, 2)
+}
+
+func TestAPublisherKeepsJavasPartitionerForMessagesWithoutAnOutbox(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+	shared := toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{})
+	writeKeys(t, db, testkit.Topic(t, 6))
+	_, err := relayOnce(t, db, shared)
+	require.NoError(t, err)
+	publishKeys(t, topic, kafka.PartitionerJava)
+	for n := range placedKeys {
+		require.NoError(t, shared.Publish(topic, event.New("placed", nil, event.PartitionKey(strconv.Itoa(n+1)))))
+	}
+	requireKeysStayed(t, topic, 2)
+}
+
+func TestARelayWithoutTheSettingFollowsTheOneThatHadIt(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	for _, given := range []kafka.Partitioner{kafka.PartitionerJava, kafka.PartitionerSarama} {
+		topic := testkit.Topic(t, 6)
+		relayKeys(t, db, topic, kafka.PublisherConfig{Partitioner: given})
+		relayKeys(t, db, topic, kafka.PublisherConfig{})
+		publishKeys(t, topic, given)
+		requireKeysStayed(t, topic, 3)
+	}
+}
+
+func TestARunningRelayNoticesAnotherPartitioner(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	db, topic, log := testkit.Migrated(t), testkit.Topic(t, 6), &testkit.Log{}
+	start := func(given kafka.Partitioner) *forwarder.Forwarder {
+		config := forwarder.Config{Outbox: outbox.SubscriberConfig{Lease: 3 * time.Second, PollInterval: 20 * time.Millisecond}}
+		f := runLogged(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{Partitioner: given}), config, log)
+		eventually(t, func() bool { return f.Stats().Registered }, "the relay registers")
+		return f
+	}
+	start("")
+	contrary := start(kafka.PartitionerSarama)
+	stop(t, start(kafka.PartitionerJava))
+	eventually(t, func() bool { return log.Errors("Another relay has replaced") != nil }, "the relay with another setting says so")
+	stop(t, contrary)
+	require.Equal(t, "java f", testkit.Scan[string](t, db, storedPartitioner), "and does not put its own back")
+
+	// A relay looks once for each renewal of its lease.
+	since := testkit.Scan[time.Time](t, db, "select now()")
+	eventually(t, func() bool {
+		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_relay where lease_until > $1::timestamptz + interval '4 s')", since)
+	}, "the first relay renews its lease")
+	publishKeys(t, topic, kafka.PartitionerJava)
+	writeKeys(t, db, topic)
+	settled(t, db)
+	requireKeysStayed(t, topic, 2)
+}
+
+func TestVersionedEventsWaitIfTheirKeysWouldMove(t *testing.T) {
+	t.Parallel()
+	for name, earlier := range map[string]func(t *testing.T, topic string){
+		"another outbox": func(t *testing.T, topic string) { publishKeys(t, topic, kafka.PartitionerJava) },
+		"a producer without Watermill": func(t *testing.T, topic string) {
+			var records []*kgo.Record
+			for n := range placedKeys {
+				records = append(records, &kgo.Record{Topic: topic, Key: []byte(strconv.Itoa(n + 1))})
+			}
+			require.NoError(t, testkit.Client(t, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil))).ProduceSync(t.Context(), records...).FirstErr())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+			earlier(t, topic)
+			writeKeys(t, db, topic)
+			sent, err := relayOnce(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{}))
+			require.ErrorIs(t, err, kafka.ErrKeysMove)
+			require.ErrorContains(t, err, `(kafka.partitioner) to "java"`)
+			require.Zero(t, sent)
+
+			run(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{Partitioner: kafka.PartitionerJava}), quick())
+			settled(t, db)
+			requireKeysStayed(t, topic, 2)
+		})
+	}
+}
+
+func TestADeadLetterRecordJoinsThoseOfAnotherPartitioner(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+	publishKeys(t, topic, kafka.PartitionerJava)
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic, partition_key) values ($1, $2, '1')", header.DeadLetterPrefixOf("billing")+"1", topic)
+	sent, err := relayOnce(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{}))
+	require.NoError(t, err)
+	require.Equal(t, 1, sent)
+}
