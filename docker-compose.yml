@@ -65,20 +65,12 @@ services:
       timeout: 20s
       retries: 20
 
-  # One shard keeps the order of each partition. This step refuses a volume with another number, which migrate then upgrades.
-  create: &migrating
+  migrate:
     <<: *millrace
-    command: [migrate, up, --shards, "1"]
+    command: [migrate, up]
     healthcheck: {disable: true}
     depends_on:
       postgres: {condition: service_healthy}
-
-  migrate:
-    <<: *migrating
-    command: [migrate, up]
-    depends_on:
-      postgres: {condition: service_healthy}
-      create: {condition: service_completed_successfully, required: false}
 
   relay: &running
     <<: *millrace

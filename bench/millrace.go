@@ -15,8 +15,11 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// oneShard ends the name of a contender whose outbox has one shard. The others have the default of 64.
+// oneShard ends the name of a contender whose outbox has one shard. The others have manyShards.
 const oneShard = "-one-shard"
+
+// manyShards is the number that the published figures have.
+const manyShards = 64
 
 const (
 	nameMillrace = "millrace"
@@ -33,7 +36,7 @@ func tablesOf(contender string) migrations.Config {
 	if strings.HasSuffix(contender, oneShard) {
 		return migrations.Config{Shards: 1}
 	}
-	return migrations.Config{Shards: 64}
+	return migrations.Config{Shards: manyShards}
 }
 
 // buildMillrace builds the binary from Millrace's main module.

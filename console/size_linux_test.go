@@ -24,7 +24,7 @@ func TestAMillionEvents(t *testing.T) {
 	t.Setenv("MILLRACE_TEST_POSTGRES_VERSION", "15")
 	s := &site{t: t, dsn: testkit.StartPostgres(t, "fsync=off", "max_parallel_workers_per_gather=0").DSN()}
 	s.db = testkit.Open(t, "postgres", s.dsn)
-	require.NoError(t, migrations.Up(t.Context(), s.db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), s.db, migrations.Config{Shards: testkit.ManyShards}))
 	s.fill(1_000_000)
 	s.exec("vacuum analyze")
 	require.NoError(t, s.db.Close())

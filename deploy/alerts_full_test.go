@@ -199,7 +199,7 @@ func TestOutagePagesOnceAndHasATrueLog(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.Database(t)
 	l := &live{site: site{t, db, dsn, testkit.StartKafka(t)}}
-	l.up("migrate")
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards})) // so that each relay has some
 	role := testkit.As(t, dsn, migrations.Purposes...)
 	relay, background := l.up("relay", "MILLRACE_DATABASE_URL="+role, sweepOften), l.up("background", "MILLRACE_DATABASE_URL="+role)
 	consumer := l.up("example", "DATABASE_URL="+role)

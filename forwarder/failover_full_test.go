@@ -24,7 +24,7 @@ import (
 func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 	server := testkit.StartPostgres(t)
 	db := testkit.Open(t, "postgres", server.DSN())
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 	wire := &sendQueues{}
 	run(t, db, wire, quick())
 	for version := 1; version <= 10; version++ {

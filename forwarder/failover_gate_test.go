@@ -18,7 +18,7 @@ import (
 func TestCrashOfTheDatabaseLosesNothing(t *testing.T) {
 	server := testkit.StartPostgres(t)
 	db := testkit.Open(t, "postgres", server.DSN())
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 	wire := &sendQueues{}
 	run(t, db, wire, quick())
 	for version := 1; version <= 10; version++ {
@@ -47,8 +47,8 @@ func TestRelayLeavesAServerThatHasBecomeReadOnly(t *testing.T) {
 	db := testkit.Open(t, "postgres", through)
 	db.SetMaxIdleConns(20)
 	oldDB, newDB := testkit.Open(t, "postgres", old.DSN()), testkit.Open(t, "postgres", promoted.DSN())
-	require.NoError(t, migrations.Up(t.Context(), oldDB, migrations.Config{}))
-	require.NoError(t, migrations.Up(t.Context(), newDB, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), oldDB, migrations.Config{Shards: testkit.ManyShards}))
+	require.NoError(t, migrations.Up(t.Context(), newDB, migrations.Config{Shards: testkit.ManyShards}))
 	publish(t, oldDB, "orders", orderEvent(1, 1))
 	wire := &sendQueues{}
 	run(t, db, wire, short())
@@ -66,7 +66,7 @@ func TestRelayLeavesAServerThatHasBecomeReadOnly(t *testing.T) {
 func TestRelayOnAHotStandbySendsNothing(t *testing.T) {
 	primary := testkit.StartPostgres(t)
 	db := testkit.Open(t, "postgres", primary.DSN())
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 	publish(t, db, "orders", orderEvent(1, 1))
 	require.NoError(t, db.Close())
 	require.NoError(t, primary.Stop())

@@ -26,7 +26,7 @@ func (s *system) onServer(dsn string) {
 	s.dsn = dsn
 	s.db = testkit.Open(s.t, "postgres", dsn)
 	s.db.SetMaxOpenConns(40)
-	require.NoError(s.t, migrations.Up(s.t.Context(), s.db, migrations.Config{}))
+	require.NoError(s.t, migrations.Up(s.t.Context(), s.db, migrations.Config{Shards: testkit.ManyShards}))
 	_, err := s.db.Exec(businessTables)
 	require.NoError(s.t, err)
 	s.inbox, err = inbox.NewStore(s.db, inbox.Config{})

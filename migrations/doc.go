@@ -2,7 +2,7 @@
 //
 // A service needs only [Up]. Call it before pipeline.Open, on a pool of your own, such as sql.Open("pgx", url):
 //
-//	err := migrations.Up(ctx, db, migrations.Config{Shards: 1})
+//	err := migrations.Up(ctx, db, migrations.Config{})
 //
 // One shard keeps the order of each partition. If your tables exist already, leave Shards out, because the number cannot change.
 //

@@ -34,7 +34,7 @@ type Config struct {
 	// themselves, so the number limits how many relays can work at once. Each shard adds a little work to every poll. The first
 	// migration fixes the number. After that, pass the same number or 0.
 	//
-	// Begin with 1. Each partition then gets its events in the order of their Publish calls. Several shards keep only the
+	// With one shard, each partition gets its events in the order of their Publish calls. Several shards keep only the
 	// order of each key. See docs/guides/versions-and-order.md for the exceptions.
 	Shards int
 

@@ -85,7 +85,7 @@ var migrating sync.Mutex
 // template returns the name of a migrated database, which stays on the server for later runs. It gets that name only when it is
 // complete. If several processes build it, the first to finish wins.
 func (s server) template(ctx context.Context, schema string) (name string, err error) {
-	config := migrations.Config{Schema: schema, Shards: 1} // so events are relayed in the order of their positions
+	config := migrations.Config{Schema: schema}
 	script, err := migrations.SQL(config)
 	if err != nil {
 		return "", err

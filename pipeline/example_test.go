@@ -77,7 +77,7 @@ func ExampleOpen_postgresAlone() {
 	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
 	check(err)
 	defer db.Close()
-	check(migrations.Up(ctx, db, migrations.Config{Schema: schema, Shards: 1}))
+	check(migrations.Up(ctx, db, migrations.Config{Schema: schema}))
 
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), pipeline.Config{
 		Broker:    pipeline.Postgres,

@@ -19,7 +19,7 @@ import (
 func TestOnlyALaggingStandbyStopsAPass(t *testing.T) {
 	dsn := testkit.StartPostgres(t, "wal_level=logical", "max_wal_senders=4").DSN()
 	r := &rig{t, testkit.Open(t, "postgres", dsn), dsn}
-	require.NoError(t, migrations.Up(t.Context(), r.db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), r.db, migrations.Config{Shards: testkit.ManyShards}))
 	config := retention.Config{MaxReplicationLag: time.Millisecond}
 
 	r.exec("create publication changes")

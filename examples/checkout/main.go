@@ -1,6 +1,6 @@
 // Command checkout is a shop whose orders expire unless they are paid within a minute. Try it with:
 //
-//	millrace dev --shards 1 -- go run ./examples/checkout
+//	millrace dev -- go run ./examples/checkout
 //	curl -i -H 'Idempotency-Key: order-1' -d item=tea localhost:8080/orders
 //	curl -i -X POST localhost:8080/orders/order-1/payment
 package main

@@ -64,7 +64,7 @@ func newHistory(t *testing.T, events int, onKafka bool) *history {
 	h.server = testkit.StartPostgres(t, append(explaining, "fsync=off", "full_page_writes=off", "autovacuum=off", "shared_buffers=512MB")...)
 	h.quiet = h.server.DSN() + "&options=-cauto_explain.log_min_duration%3D-1"
 	h.db = testkit.Open(t, "postgres", h.quiet)
-	require.NoError(t, migrations.Up(t.Context(), h.db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), h.db, migrations.Config{Shards: testkit.ManyShards}))
 	testkit.Exec(t, h.db, fmt.Sprintf(`do $$ begin for n in 0..%d loop perform pg_current_xact_id(); commit; end loop; end $$`, events+1000))
 	testkit.Exec(t, h.db, strings.ReplaceAll(read(t, "testdata/events.sql"), "{events}", fmt.Sprint(events)))
 	if onKafka {

@@ -76,7 +76,7 @@ func startReplica(t *testing.T, dsn string) *child.Process {
 func TestThreeReplicasSurviveThirtyKills(t *testing.T) {
 	server := testkit.StartPostgres(t)
 	db := testkit.Open(t, "postgres", server.DSN())
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 	testkit.Exec(t, db, fmt.Sprintf("%s; create table account as select id, 0 as n, true as open from generate_series(0, %d) id", setup, accounts-1))
 	replicas := []*child.Process{startReplica(t, server.DSN()), startReplica(t, server.DSN()), startReplica(t, server.DSN())}
 

@@ -80,7 +80,7 @@ func operateRoutinely(t *testing.T, config pipeline.Config, due handlers.Event[i
 	const calls, customers, patience = 1000, 80, 5 * time.Minute
 	server, consumer := testkit.StartPostgres(t), testkit.Group(t)
 	db := testkit.Open(t, "pgx", server.DSN())
-	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 	testkit.Exec(t, db, setup)
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)

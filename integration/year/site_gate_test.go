@@ -51,7 +51,7 @@ func newSite(t *testing.T, command string) *site {
 
 // blank returns the database that a history copies.
 func (s *site) blank(h history) string {
-	shards := migrations.DefaultShards
+	shards := testkit.ManyShards
 	if slices.Contains(h, oneShard) {
 		shards = 1
 	}

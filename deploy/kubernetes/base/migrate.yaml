@@ -19,7 +19,6 @@ spec:
       containers:
         - name: migrate
           image: millrace:local
-          # This upgrades any database. Create the tables with "migrate up --shards 1", or add --shards=1 here for an empty database.
           args: [migrate, up]
           env:
             - {name: GOMEMLIMIT, value: 400MiB} # about 80 % of the memory limit

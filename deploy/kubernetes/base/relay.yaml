@@ -80,7 +80,7 @@ metadata:
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: millrace-relay}
   minReplicas: 2
-  maxReplicas: 4 # with one shard, set 2: one relay works, and the others stand by
+  maxReplicas: 2 # raise it only for an outbox with several shards: with one, a single relay works
   metrics:
     - type: External
       external:

@@ -75,11 +75,7 @@ func run[R Router](command string, open Open[R]) error {
 	defer db.Close()
 	db.SetMaxOpenConns(8)
 	db.SetMaxIdleConns(8)
-	err = migrations.Up(ctx, db, migrations.Config{Shards: 1})
-	if errors.Is(err, migrations.ErrShardCount) { // existing tables keep their number
-		err = migrations.Up(ctx, db, migrations.Config{})
-	}
-	if err != nil {
+	if err := migrations.Up(ctx, db, migrations.Config{}); err != nil {
 		return err
 	}
 	if command == "order" {

@@ -27,7 +27,7 @@ func Migrated(t testing.TB) *sql.DB {
 // MigratedDatabase works like Migrated and also returns the DSN, for code that opens its own connections.
 func MigratedDatabase(t testing.TB) (*sql.DB, string) {
 	t.Helper()
-	ensure := defaultTemplate
+	ensure := manyShardsTemplate
 	if isAsInReadme(t) {
 		ensure = oneShardTemplate
 	}
@@ -37,7 +37,10 @@ func MigratedDatabase(t testing.TB) (*sql.DB, string) {
 	return Open(t, Driver(t), dsn), dsn
 }
 
-var defaultTemplate, oneShardTemplate = templateWith(migrations.Config{Shards: 64}), templateWith(migrations.Config{Shards: 1})
+// ManyShards is the number of shards in most tests. Several shards have more ways to fail than the default of one.
+const ManyShards = 64
+
+var manyShardsTemplate, oneShardTemplate = templateWith(migrations.Config{Shards: ManyShards}), templateWith(migrations.Config{Shards: 1})
 
 // templateWith returns a function that returns the name of a template for migrated databases.
 func templateWith(config migrations.Config) func() (string, error) {

@@ -46,7 +46,7 @@ func TestNoHotStatementReadsOrSortsTheWholeTable(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			// The rows have made-up transaction ids. On a shared server, other tests' transactions would turn them into late events.
 			db := testkit.Open(t, "postgres", testkit.StartPostgres(t, "fsync=off").DSN())
-			require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+			require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards}))
 			began := time.Now()
 			load(t, db, table.rows, table.xid)
 			t.Logf("loaded %d events in %s", table.rows, time.Since(began))

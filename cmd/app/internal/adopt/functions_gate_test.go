@@ -17,7 +17,7 @@ func TestTheOwnerCanGrantAfterAnImportByASuperuser(t *testing.T) {
 	name := testkit.Role(t, dsn)
 	testkit.Exec(t, db, "create schema millrace authorization "+name)
 	owner := testkit.Open(t, "postgres", testkit.Login(t, dsn, name, testkit.RolePassword))
-	require.NoError(t, migrations.Up(t.Context(), owner, migrations.Config{}))
+	require.NoError(t, migrations.Up(t.Context(), owner, migrations.Config{Shards: testkit.ManyShards}))
 	s := newShopOn(t, offsetV4, db, dsn)
 	s.write(entry("a"))
 	s.run(0, s.importing()...)

@@ -20,7 +20,7 @@ func (j *job) keepsPartitions() bool { return j.shards == 1 && j.config.Broker !
 func (j *job) noteShards() {
 	if j.shards > 1 {
 		j.report.notef("The outbox has %d shards, so events with different keys or chosen ids have no order, even on one partition. "+
-			`Watermill keeps that order. If your handlers need it, begin with a fresh schema and "millrace migrate up --shards 1".`, j.shards)
+			`Watermill keeps that order. If your handlers need it, begin with a fresh schema, which has one shard.`, j.shards)
 	}
 }
 

@@ -15,7 +15,7 @@ func TestPlanNamesSeveralShardsAndOneNeedsNoKey(t *testing.T) {
 	t.Parallel()
 	several := newShop(t, queue)
 	several.write(entry("a"))
-	require.Regexp(t, "has 64 shards.*--shards 1", several.run(0, "adopt", "plan").text)
+	require.Regexp(t, "has 64 shards.*fresh schema", several.run(0, "adopt", "plan").text)
 
 	db, dsn := testkit.Database(t)
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: 1}))

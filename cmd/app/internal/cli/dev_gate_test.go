@@ -84,7 +84,6 @@ func TestDevSaysThatItsCommandWasKilled(t *testing.T) {
 	done := run(t, command(t, millrace, devServices(t), "dev", "--state-dir", testkit.StateDir(t), "--", "sh", "-c", "kill -s KILL $$"))
 	require.Equal(t, 137, done.code, done.stderr)
 	require.Contains(t, done.stderr, "SIGKILL")
-	require.Contains(t, done.stderr, "The outbox gets 64 shards")
 }
 
 func TestDevKilledAtTheStartLeavesNoCommand(t *testing.T) {

@@ -48,10 +48,11 @@ func newMigrateUp(a *app) *cobra.Command {
 it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. It waits up to
 5 seconds for running handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
-On an empty database, add --shards 1. Each partition then gets its events in the order of their Publish calls.
+A new outbox has one shard, so each partition gets its events in the order of their Publish calls. An existing outbox
+keeps its shards.
 
-To upgrade, run this command with the new binary, and without --shards. From 0.5.0 or older, repeat "migrate grants". Then
-restart your relays and programs one at a time.`,
+To upgrade, run this command with the new binary. From 0.5.0 or older, repeat "migrate grants". Then restart your relays
+and programs one at a time.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			if err := shards.Check(); err != nil {
@@ -61,7 +62,7 @@ restart your relays and programs one at a time.`,
 				if dryRun {
 					return nil
 				}
-				return shards.Up(ctx, a.App, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
+				return shards.Up(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
 			})
 		}),
 	}

@@ -28,7 +28,7 @@ func (s Shards) Check() error {
 }
 
 // Up is migrations.Up with this number of shards.
-func (s Shards) Up(ctx context.Context, _ *App, db *sql.DB, config migrations.Config) error {
+func (s Shards) Up(ctx context.Context, db *sql.DB, config migrations.Config) error {
 	config.Shards = int(s)
 	err := migrations.Up(ctx, db, config)
 	if errors.Is(err, migrations.ErrShardCount) {

@@ -62,9 +62,9 @@ the switch, start dev again without that setting, and run "millrace broker switc
 
 Each working directory has a --state-dir of its own. The data stays there for the next run: delete it to start afresh.
 The built-in broker only imitates Kafka. --kafka real needs a JDK and Maven.`,
-		Example: `  millrace dev --shards 1 -- go run ./examples/first
-  millrace dev --shards 1 --broker postgres -- go run .
-  millrace dev --shards 1 --json`,
+		Example: `  millrace dev -- go run ./examples/first
+  millrace dev --broker postgres -- go run .
+  millrace dev --json`,
 		Args: cobra.ArbitraryArgs,
 		RunE: a.Run(dev{a, console, &shards}.run),
 	}
@@ -140,7 +140,7 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	if err := d.shards.Up(ctx, d.App, db, migrations.Config{Schema: c.Schema}); err != nil {
+	if err := d.shards.Up(ctx, db, migrations.Config{Schema: c.Schema}); err != nil {
 		return 0, err
 	}
 	if s.OwnPostgres && s.OwnKafka { // --kafka can have chosen the other broker of the state directory

@@ -293,7 +293,7 @@ func (s demoStage) set(ctx context.Context) error {
 	if err := orders.CreateTables(ctx, s.db); err != nil {
 		return err
 	}
-	if err := migrations.Up(ctx, s.db, migrations.Config{Schema: s.schema, Shards: 64}); err != nil { // each relay needs one
+	if err := migrations.Up(ctx, s.db, migrations.Config{Schema: s.schema, Shards: 64}); err != nil { // with one shard, only one relay would work
 		return err
 	}
 	if s.alone {
