@@ -24,6 +24,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 // live runs the programs of docker-compose.yml, and scrapes them into Prometheus' storage while a test waits.
@@ -41,6 +42,7 @@ func newLive(t *testing.T) *live {
 	// With this lookback, a query sees one scrape only.
 	l := &live{site: newSite(t), storage: teststorage.New(t), engine: promqltest.NewTestEngine(t, false, tick/2, 10_000_000)}
 	l.client = testkit.ClientOn(t, l.kafka.Brokers())
+	require.NoError(t, migrations.Up(t.Context(), l.db, migrations.Config{Shards: testkit.ManyShards}))
 	l.up("migrate")
 	return l
 }
