@@ -137,6 +137,11 @@ func (w *world) remedy(shown advice, giveUp bool) {
 	} else if shown.names(retention.KeptPoisoned, "reconcile refill") {
 		w.triage()
 	}
+	if giveUp && shown.names(retention.KeptUnread, "retention forget-topic TOPIC --override") {
+		for _, topic := range w.db[shop].column("select topic from millrace.outbox except select topic from millrace.inbox_consumer where not gone") {
+			w.millrace(shop, "retention forget-topic %s --override --reason year", topic)
+		}
+	}
 	w.take("work")
 	w.take("reconcile")
 }

@@ -10,7 +10,8 @@
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
 //  3. Every old row that stays has a reason that an operator is shown, with a command that ends it. Each history ends with those
-//     commands, and overrides only to give up poison messages. Then no table may mention an event, except the list of erased ones.
+//     commands, and overrides only to give up poison messages and topics without a consumer. Then no table may mention an event,
+//     except the list of erased ones.
 //  4. A call is repeated only after a restore or retention has lost its record, and with the same idempotency key.
 //  5. A paused consumer takes no event from its topic.
 //  6. No outbox or inbox row of the shop has the payload of an erased event.

@@ -43,6 +43,7 @@ func TestYearsThatNeedAMend(t *testing.T) {
 			"ids on; add billing payments; write payments 8; truncate-read payments 4; truncate payments 6; backup shop; write payments 4; restore shop; work; upkeep",
 		},
 		{"the log's last row forgets its events", "postgres; add mail orders; write orders 4; days 16; upkeep; upkeep; add search orders; write orders 2"},
+		{"a topic without a consumer can be given up", "postgres; write orders 4; days 16; upkeep"},
 		{"the switch waits for a paused consumer", "postgres; add mail orders; pause mail; write orders 4; switch; resume mail; work; upkeep"},
 		{"an owed skip outlives the switch", "postgres; add mail orders; rollback mail; write orders 4; route mail; switch; days 16; upkeep; upkeep"},
 		{"the log waits for no later consumer", "postgres; write orders 4; switch; add mail orders; add books orders; write orders 2"},
