@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
@@ -38,6 +39,8 @@ type External struct {
 	Consumer string
 	// EventID names the event that causes the call. Default: the event that the context's handler is handling.
 	EventID string
+	// IdempotencyKeyLifetime is how long the other system remembers an idempotency key, at least a second. Default: 23h50m.
+	IdempotencyKeyLifetime time.Duration
 }
 
 // Validate names every bad field.
@@ -52,6 +55,9 @@ func (x External) Validate() error {
 	if x.EventID != "" {
 		errs = append(errs, event.ValidateID(x.EventID))
 	}
+	if lifetime := x.IdempotencyKeyLifetime; lifetime != 0 && lifetime < time.Second {
+		errs = append(errs, fmt.Errorf("IdempotencyKeyLifetime: %s is too short: use at least 1s", lifetime))
+	}
 	return errors.Join(errs...)
 }
 
@@ -63,9 +69,13 @@ func (x External) Validate() error {
 // returned unchanged and not recorded, so the next attempt calls again. Mark it with Refused if the other system has certainly not
 // carried out the request.
 //
-// An error of call uses up an attempt, even if the other system is down. Use Park to wait for the system. Or wrap the error in
+// An error of call uses up an attempt, even if the other system is down, and the event is parked. Or wrap the error in
 // inbox.ErrInfrastructure: the event is then delivered again until the system is back, and its partition waits. Database and
 // configuration errors always match inbox.ErrInfrastructure.
+//
+// After a try whose outcome is unknown, Do repeats the call only within IdempotencyKeyLifetime, because the other system would take a
+// later try for a new request. That time also runs while the consumer is paused or stopped. Afterwards, Do returns a permanent error,
+// until an operator records the outcome. A replay of the event's dead letter starts the time again.
 //
 // Under Dedup, only one attempt of an event runs Do at a time. Attempts can still overlap after a process was frozen. They all return
 // the outcome that was recorded first.
@@ -84,7 +94,11 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	record := external.Record{Schema: cmp.Or(x.Schema, postgres.DefaultSchema), Consumer: x.Consumer, EventID: x.EventID, Step: step}
 	record.Aggregate = x.aggregate(ctx)
 	delivery.NoteStep(ctx, step)
-	done, outcome, err := record.BeginAfterLease(ctx, x.DB)
+	lifetime, err := x.lifetime(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	done, outcome, err := record.Begin(ctx, x.DB, lifetime)
 	if err != nil || done {
 		return outcome, err
 	}
@@ -99,6 +113,18 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 		return outcome, nil
 	}
 	return recorded, err
+}
+
+// lifetime returns the limit for a repeat of the record's call. A try can last until the deadline of ctx.
+func (x External) lifetime(ctx context.Context, record external.Record) (external.Lifetime, error) {
+	lifetime := external.Lifetime{Key: cmp.Or(x.IdempotencyKeyLifetime, external.DefaultKeyLifetime)}
+	if deadline, ok := ctx.Deadline(); ok {
+		lifetime.Try = min(time.Until(deadline), lifetime.Key/2)
+	}
+	if row, ok := inbox.ReplayedFromContext(ctx); ok && row.Deaths > 0 {
+		return record.AfterReplay(ctx, x.DB, external.Event{Consumer: row.Consumer, ID: row.EventID, Deaths: row.Deaths, Lifetime: lifetime})
+	}
+	return lifetime, nil
 }
 
 // identify sets the default EventID. A replay uses the id of its inbox row, which can differ from the message's event_id.

@@ -73,7 +73,7 @@ func (l *Lease) Record(step string) Record {
 
 type holderKey struct{}
 
-// Own returns the context for the user's code of the lease's delivery. With it, Record.BeginAfterLease does not wait for this lease.
+// Own returns the context for the user's code of the lease's delivery. With it, Record.Begin does not wait for this lease.
 func (l *Lease) Own(ctx context.Context) context.Context {
 	return context.WithValue(ctx, holderKey{}, l.holder)
 }

@@ -11,8 +11,15 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-//go:embed sql/tried.sql
-var triedSQL string
+var (
+	//go:embed sql/tried.sql
+	triedSQL string
+	//go:embed sql/replayed.sql
+	replayedSQL string
+)
+
+// DefaultKeyLifetime stays below the day for which most providers remember an idempotency key.
+const DefaultKeyLifetime = 24*time.Hour - 10*time.Minute
 
 // ErrExpired says why a call with an unknown outcome gets no further try.
 var ErrExpired = errors.New("the call is not tried again, because the provider may have forgotten its idempotency key by then: " +
@@ -26,7 +33,25 @@ type Lifetime struct {
 
 // maxUnknown returns the milliseconds after the first unknown try within which another try may begin, or null.
 func (l Lifetime) maxUnknown() sql.NullInt64 {
-	return sql.NullInt64{Int64: (l.Key - l.Try).Milliseconds(), Valid: l.Key != 0}
+	try := l.Try
+	if try >= l.Key { // such a time limit says nothing about a try, and would forbid every repeat
+		try = l.Key / 2
+	}
+	return sql.NullInt64{Int64: (l.Key - try).Milliseconds(), Valid: l.Key != 0}
+}
+
+// AfterReplay returns the lifetime for the next try of a step whose event an operator has replayed. The lifetime then counts from the
+// first try after that replay, so the result sets no limit until it has passed again. e is the event's inbox row.
+func (r Record) AfterReplay(ctx context.Context, db postgres.Querier, e Event) (Lifetime, error) {
+	var tried sql.NullInt64
+	err := postgres.QueryRow(ctx, db, postgres.Statement(replayedSQL, r.Schema), e.Consumer, e.ID, e.Deaths, r.Consumer, r.EventID, r.Step).Scan(&tried)
+	switch {
+	case errors.Is(err, sql.ErrNoRows): // no try has an unknown outcome
+		return e.Lifetime, nil
+	case err == nil && e.Lifetime.allows(tried, 0):
+		return Lifetime{}, nil
+	}
+	return e.Lifetime, r.failed("read the age of a replay", err)
 }
 
 // allows reports whether a try that begins after wait would end in time. unknown has the milliseconds since the first unknown try.

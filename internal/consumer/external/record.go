@@ -70,19 +70,23 @@ func (r Record) Key() string {
 	return uuid.NewHash(sha256.New(), uuid.Nil, parts, 8).String()
 }
 
-// Begin records that a try begins. If the step is done, it returns the outcome, and no call is needed.
-func (r Record) Begin(ctx context.Context, db postgres.Executor) (done bool, outcome []byte, err error) {
-	return r.begin(ctx, db, false)
+// Restore writes the record of a try again that the database has lost.
+func (r Record) Restore(ctx context.Context, db postgres.Executor) error {
+	_, _, err := r.begin(ctx, db, Lifetime{}, false)
+	return err
 }
 
-// BeginAfterLease is Begin for a caller that takes no lease. If the step has begun under another delivery's lease, it waits for the
-// outcome or for the end of that lease. It gives up after half the time of ctx, because a call that began later could not finish.
-func (r Record) BeginAfterLease(ctx context.Context, db *sql.DB) (done bool, outcome []byte, err error) {
+// Begin records that a try begins, for a caller that takes no lease. If the step is done, it returns the outcome, and no call is needed.
+// If the try could outlast the idempotency key of an earlier one, the error is ErrExpired, and permanent.
+//
+// If the step has begun under another delivery's lease, Begin waits for the outcome or for the end of that lease. It gives up after half
+// the time of ctx, because a call that began later could not finish.
+func (r Record) Begin(ctx context.Context, db *sql.DB, lifetime Lifetime) (done bool, outcome []byte, err error) {
 	began := time.Now()
 	deadline, limited := ctx.Deadline()
 	other := watch{db: db, schema: r.Schema, consumer: r.Consumer, eventID: r.EventID}
 	for looks := 1; ; looks++ {
-		if done, outcome, err = r.begin(ctx, db, true); !errors.Is(err, sql.ErrNoRows) {
+		if done, outcome, err = r.begin(ctx, db, lifetime, true); !errors.Is(err, sql.ErrNoRows) {
 			return done, outcome, err
 		}
 		over, err := other.look(ctx)
@@ -91,18 +95,22 @@ func (r Record) BeginAfterLease(ctx context.Context, db *sql.DB) (done bool, out
 		case err != nil:
 			return false, nil, err
 		case over, late && other.runOut == looks: // a short time limit has no room for all graceLooks
-			return r.Begin(ctx, db)
+			return r.begin(ctx, db, lifetime, false)
 		case late, backoff.Sleep(ctx, busyPause) != nil:
 			return false, nil, r.failed("begin", errors.New("another delivery of the event is still making this call"))
 		}
 	}
 }
 
-func (r Record) begin(ctx context.Context, db postgres.Executor, respectLease bool) (done bool, outcome []byte, err error) {
+func (r Record) begin(ctx context.Context, db postgres.Executor, lifetime Lifetime, respectLease bool) (done bool, outcome []byte, err error) {
 	own, _ := ctx.Value(holderKey{}).(string)
-	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &done,
-		r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate), respectLease, own)
-	return done, outcome, r.failed("begin", err)
+	var answer Answer
+	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &answer,
+		r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate), respectLease, own, lifetime.maxUnknown())
+	if answer == Expired {
+		return false, nil, event.Permanent(fmt.Errorf("handlers: external effect %s: %w", r.Step, ErrExpired))
+	}
+	return answer == Recorded, outcome, r.failed("begin", err)
 }
 
 // End records an outcome, and returns the outcome that was recorded first. If the event is erased, it records no content and returns ErrErased.

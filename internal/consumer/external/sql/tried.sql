@@ -8,6 +8,6 @@ values ($1::text, $2::text, $3::integer, $4::bigint * interval '1 millisecond')
    set deaths = excluded.deaths, since = case when c.deaths = excluded.deaths then c.since else excluded.since end,
        waited = case when c.deaths = excluded.deaths then c.waited + excluded.waited else excluded.waited end
 returning (extract(epoch from {{schema}}.clock() - c.since) * 1000)::bigint, (extract(epoch from c.waited) * 1000)::bigint,
-          (select max(extract(epoch from {{schema}}.clock() - greatest(e.begun_at, case when $6::boolean then c.since end)) * 1000)::bigint
+          (select (extract(epoch from {{schema}}.clock() - greatest(e.begun_at, case when $6::boolean then c.since end)) * 1000)::bigint
              from {{schema}}.external_effect e
-            where e.consumer = $1::text and e.event_id = $2::text and $5::text in (e.step, '') and (e.state = 'begun') is true)
+            where e.consumer = $1::text and e.event_id = $2::text and e.step = $5::text and (e.state = 'begun') is true)
