@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -60,6 +61,7 @@ type ReceiptsConfig struct {
 }
 
 func (c *ReceiptsConfig) setDefaults() {
+	finite.Times(&c.Lease, &c.Interval)
 	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	if c.Name == "" {
 		host, _ := os.Hostname() // a name is only for people

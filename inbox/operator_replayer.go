@@ -15,6 +15,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/loop"
@@ -234,6 +235,7 @@ type ReplayerConfig struct {
 }
 
 func (c *ReplayerConfig) setDefaults() {
+	finite.Times(&c.PollInterval, &c.Lease)
 	c.PollInterval = cmp.Or(c.PollInterval, 200*time.Millisecond)
 	c.MaxInFlight = cmp.Or(c.MaxInFlight, 100)
 	c.Lease = cmp.Or(c.Lease, 30*time.Second)

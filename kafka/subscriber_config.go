@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
 	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+
+	"github.com/millrace-go/millrace/internal/base/finite"
 )
 
 // StartPosition says where to start reading a partition for which the consumer group has no committed offset.
@@ -39,8 +42,8 @@ type SubscriberConfig struct {
 	// Unmarshaler converts a record to a message. It must be safe for concurrent use. Default: Marshaler{}.
 	//
 	// In a pipeline, its error makes a dead letter, and a replay decodes the record again. If the cause is temporary, as when a schema
-	// registry is down, return event.RetryAfter. The record and those of its key then wait, without a limit. If the partition is
-	// handled in order, all its later records wait. So never return it for a record that is itself bad.
+	// registry is down, return event.RetryAfter. The record and those of its key then wait. If the partition is handled in order, all
+	// its later records wait. After 5 s, "millrace dlq list" shows the record as stuck, and "millrace dlq set-aside" gets past it.
 	//
 	// If its message has no event_id, and a UUID that is not from Watermill's header, it is called twice. A UUID that differs then, as
 	// from watermill.NewUUID, never serves as the event's id. A UUID that stays can, so it must differ for each event. Payloads
@@ -133,7 +136,7 @@ type SubscriberConfig struct {
 	// goroutines and must not block. Default: nil, the loss is only logged.
 	OnLost func(Lost)
 
-	// MetadataMaxAge is the longest time until an added topic or partition is read. Minimum: 10 ms. Default: 30 s.
+	// MetadataMaxAge is the longest time until an added topic or partition is read. From 10 ms to 1 h. Default: 30 s.
 	MetadataMaxAge time.Duration
 
 	// InitializePartitions and InitializeReplication are used by SubscribeInitialize when it creates a topic.
@@ -143,6 +146,8 @@ type SubscriberConfig struct {
 }
 
 func (c *SubscriberConfig) setDefaults() {
+	finite.Times(&c.CloseTimeout, &c.CommitInterval, &c.NackResendDelay)
+	finite.Counts(&c.MaxInFlight)
 	c.Connection.setDefaults()
 	if c.Unmarshaler == nil {
 		c.Unmarshaler = Marshaler{}
@@ -202,8 +207,11 @@ func (c SubscriberConfig) Validate() error {
 			errs = append(errs, fmt.Errorf("StartOffsets: partition %d, offset %d: negative", number, offset))
 		}
 	}
-	if c.MetadataMaxAge < 10*time.Millisecond {
-		errs = append(errs, fmt.Errorf("MetadataMaxAge: %s is below 10 ms", c.MetadataMaxAge))
+	if c.MetadataMaxAge < 10*time.Millisecond || c.MetadataMaxAge > time.Hour { // the limits of the Kafka client
+		errs = append(errs, fmt.Errorf("MetadataMaxAge: %s is not between 10ms and 1h", c.MetadataMaxAge))
+	}
+	if c.SessionTimeout.Milliseconds() > math.MaxInt32 { // Kafka's protocol has no longer time
+		errs = append(errs, fmt.Errorf("SessionTimeout: %s is too long: use at most the broker's group.max.session.timeout.ms, by default 30m", c.SessionTimeout))
 	}
 	if c.InitializePartitions < -1 {
 		errs = append(errs, fmt.Errorf("InitializePartitions: %d is negative", c.InitializePartitions))

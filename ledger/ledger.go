@@ -10,6 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -166,6 +167,7 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	finite.Times(&c.ReplicaWait, &c.PeerTimeout, &c.ReceiveWithin, &c.Margin, &c.Lease, &c.Patience, &c.ReadTimeout)
 	c.Schema = cmp.Or(c.Schema, DefaultSchema)
 	c.ReplicaWait = cmp.Or(c.ReplicaWait, time.Minute)
 	c.PeerTimeout = cmp.Or(c.PeerTimeout, 10*time.Second)

@@ -2,6 +2,7 @@ package middleware_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -294,6 +295,7 @@ func TestTheTimeOfAllAttemptsCoversEveryPause(t *testing.T) {
 	retry := middleware.Retry{MaxRetries: 3, InitialInterval: 100 * time.Millisecond, MaxInterval: 300 * time.Millisecond, Multiplier: 2, Jitter: 0.5}
 	require.Equal(t, 4*time.Second+900*time.Millisecond, retry.MaxTime(time.Second)) // 150 + 300 + 450 ms
 	require.Equal(t, time.Second, middleware.Retry{MaxRetries: middleware.NoRetries}.MaxTime(time.Second))
+	require.Greater(t, middleware.Retry{MaxRetries: math.MaxInt, Multiplier: 1 + 1e-12}.MaxTime(math.MaxInt64), 365*24*time.Hour)
 }
 
 // Both events fail once and would succeed the second time.

@@ -3,11 +3,13 @@ package middleware
 import (
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
@@ -78,21 +80,21 @@ func (r Retry) Validate() error {
 }
 
 // MaxTime returns the longest time for all attempts and pauses of one delivery, given the limit for one attempt. It does not
-// include retries after outages. Keep inbox.SubscriberConfig.ClaimTime above the result.
+// include retries after outages. Keep inbox.SubscriberConfig.ClaimTime above the result, which is at most ten years.
 func (r Retry) MaxTime(attempt time.Duration) time.Duration {
 	r = Retry(r.step())
-	left, spread := max(r.MaxRetries, 0), 1+max(r.Jitter, 0)
-	total, pause := float64(attempt)*(float64(left)+1), float64(r.InitialInterval)
-	for ; left > 0 && r.Multiplier > 1 && pause < float64(r.MaxInterval); left-- { // only the growing pauses
-		total += pause * spread
-		pause *= r.Multiplier
+	retries, first, longest := float64(max(r.MaxRetries, 0)), float64(r.InitialInterval), float64(r.MaxInterval)
+	pauses := retries * min(first, longest)
+	if r.Multiplier > 1 && first < longest { // the pauses are a geometric series until they reach MaxInterval
+		growing := min(retries, math.Ceil(math.Log(longest/first)/math.Log(r.Multiplier)))
+		pauses = first*(math.Pow(r.Multiplier, growing)-1)/(r.Multiplier-1) + (retries-growing)*longest
 	}
-	total += float64(left) * min(pause, float64(r.MaxInterval)) * spread
-	return time.Duration(min(total, float64(century)))
+	total := (1+retries)*float64(attempt) + pauses*(1+max(r.Jitter, 0))
+	if total < float64(finite.Time) {
+		return time.Duration(math.Round(total))
+	}
+	return finite.Time
 }
-
-// century is the longest result of MaxTime, so that a caller can add a margin without an overflow.
-const century = 100 * 365 * 24 * time.Hour
 
 // Middleware is the router middleware. An invalid configuration fails every message, as an infrastructure error.
 func (r Retry) Middleware(h message.HandlerFunc) message.HandlerFunc {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/finite"
 )
 
 // Forever is the age of rows that are never deleted, and the retention of a topic that never deletes records.
@@ -129,6 +130,8 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	finite.Times(&c.RelayLease, &c.Interval, &c.Lease, &c.Patience, &c.Pause)
+	finite.Counts(&c.BatchSize)
 	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
 	c.Outbox = cmp.Or(c.Outbox, 14*day)
 	c.Inbox = cmp.Or(c.Inbox, inbox.DefaultDedupWindow)

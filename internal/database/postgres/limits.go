@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"math"
 	"strconv"
 	"time"
 )
@@ -15,7 +16,8 @@ func HandlerConnections(pool int) int { return pool - min(2, pool/2) }
 // IdleSetting limits how long a transaction may run no statement.
 const IdleSetting = "idle_in_transaction_session_timeout"
 
-// Milliseconds returns a time limit as the value of a setting. The least is 1, because 0 turns a limit off.
+// Milliseconds returns a time limit as the value of a setting. The least is 1, because 0 turns a limit off. The most is
+// what PostgreSQL accepts, which is almost 25 days.
 func Milliseconds(d time.Duration) string {
-	return strconv.FormatInt(max(d.Milliseconds(), 1), 10) + "ms"
+	return strconv.FormatInt(min(max(d.Milliseconds(), 1), math.MaxInt32), 10) + "ms"
 }
