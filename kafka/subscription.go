@@ -97,7 +97,7 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 	s.workers = keyqueue.NewWorkers(keyqueue.Config{
 		Output: s.output, Taker: consumer.Taker, Shared: consumer.Workers, Logger: s.logger, Parallelism: config.Parallelism, ResumeDelay: resumeDelay,
 		MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
-		WholePartitions: consumer.UsersRouter && !of.parallelKeys, TopicPermit: consumer.TopicPermit,
+		WholePartitions: consumer.UsersRouter && !of.parallelKeys, TopicPermit: consumer.TopicPermit, Undecoded: consumer.Undecoded,
 		AllPartitions: consumer.NoTransaction && !of.parallelKeys && config.Parallelism > 1, // the user has set no Parallelism
 	})
 	s.began.Store(-1)

@@ -38,3 +38,24 @@ func TestAConsumerAddedLateReadsFromTheBeginningWithItsOwnSettings(t *testing.T)
 	require.EqualValues(t, 6, late.Load())
 	require.Len(t, kit.DeadLetters(), 2)
 }
+
+func TestABrokenHandlerFailsItsTestAlthoughItsEventIsOnlyParked(t *testing.T) {
+	t.Parallel()
+	broken := errors.New("no such order")
+	handler := orderPaid.On(func(context.Context, *sql.Tx, OrderPaid) error { return broken })
+	call := func(declared handlers.Event[OrderPaid]) handlers.Route {
+		return handlers.Call(declared, "charge", func(context.Context, string, OrderPaid) (int, error) { return 0, broken }, nil)
+	}
+	said := func(park *middleware.Park, routes ...handlers.Route) string {
+		return failure(millracetest.Config{}, func(kit *millracetest.Kit) {
+			require.NoError(t, kit.Consume("billing", handlers.ConsumerConfig{Park: park}, routes...))
+			kit.Deliver("orders", paid("4711"))
+		})
+	}
+	const fails = "retries it for a day.*no such order"
+	require.Regexp(t, fails, said(nil, handler))
+	require.Regexp(t, fails, said(&middleware.Park{MinDelay: time.Minute}, handler))
+	require.Regexp(t, fails, said(nil, handler, call(handlers.Event[OrderPaid]{Topic: "orders", Type: "order.refunded"})))
+	require.Empty(t, said(&middleware.Park{MaxRounds: 100}, handler))
+	require.Empty(t, said(nil, call(orderPaid)))
+}

@@ -41,7 +41,7 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed
 //     does not count while another one runs.
-//   - Middleware holds a message that has lost its router's context.
+//   - Middleware holds a message that has lost its router's context, or a chain of your own does not fit its subscriber, so that its events wait.
 //   - A handler still runs 15 s after its time limit: ErrHandlerHangs.
 //   - A consumer's parked events have been due for 15 s, and it has not worked on any of them in that time.
 //   - The publisher or a subscriber has a method "Health() error", and it returns an error. That method must not block.

@@ -32,14 +32,16 @@ type source struct {
 
 // sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
 // which wait in the inbox. The inbox offers slices if the broker's subscriber does.
-func (r *Router) sourcesOf(c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, permit *transport.TopicPermit) (arriving, waiting message.Subscriber) {
+func (r *Router) sourcesOf(
+	c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, workers *transport.Workers, permit *transport.TopicPermit,
+) (arriving, waiting message.Subscriber) {
 	_, scripted := subscriber.(transport.Scripted)
 	decoder := r.identifying(c, transport.DecoderOf(subscriber))
 	switch {
 	case scripted: // the test kit knows which middleware is its own
 		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil, nil}, source{replays, r, c, topic, false, nil, nil, nil}
 	case transport.HasKeyQueues(subscriber):
-		sliced, workers := c.takesSlices(topic) && r.fillsSlices(c, topic), c.sharedWorkers(topic)
+		sliced := c.takesSlices(topic) && r.fillsSlices(c, topic)
 		return source{subscriber, r, c, topic, sliced, workers, permit, nil}, source{replays, r, c, topic, sliced, workers, permit, decoder}
 	}
 	return subscriber, source{replays, r, c, topic, false, nil, nil, decoder}
@@ -101,6 +103,7 @@ func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 	consumer := transport.Consumer{
 		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersRouter: s.consumer.usersRouter,
 		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit, Decoder: s.decoder,
+		Undecoded: s.router.undecoded.Of(s.consumer.name, s.topic),
 	}
 	if s.sliced {
 		taker, err := delivery.NewSliceTaker(steps, s.consumer.debezium)

@@ -10,10 +10,10 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores the broker.
+// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores broker and chain.
 func (s *subscriber) Health() error { return s.router.subscriptionsHealth(s.consumer.name, false) }
 
-func (r *Router) subscriptionsHealth(consumer string, withBroker bool) error {
+func (r *Router) subscriptionsHealth(consumer string, withFlow bool) error {
 	r.mu.Lock()
 	subscriptions := maps.Clone(r.userSubscriptions[consumer])
 	maps.DeleteFunc(subscriptions, func(_ string, sub *userSubscription) bool { return r.isRetired(sub) })
@@ -27,11 +27,20 @@ func (r *Router) subscriptionsHealth(consumer string, withBroker bool) error {
 		if sub := subscriptions[topic]; sub.hasEnded() {
 			errs = append(errs, fmt.Errorf("consumer %s: its subscription to %s has ended: check that your router and its handler still run, "+
 				"or close the subscriber of a handler that you have stopped", consumer, topic))
-		} else if err := transport.HealthOf(sub.broker); withBroker && err != nil {
+		} else if err := sub.flowHealth(); withFlow && err != nil {
 			errs = append(errs, fmt.Errorf("consumer %s: %w", consumer, err))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// flowHealth says why a running subscription's events wait: because of the broker, or of a mistake in the user's chain.
+func (sub *userSubscription) flowHealth() error {
+	err := transport.HealthOf(sub.broker)
+	if withTx := sub.withTx.Load(); withTx != nil {
+		err = errors.Join(err, withTx.Health())
+	}
+	return err
 }
 
 // watchedSubscriptions returns the declared subscriptions that count for Health. The caller holds mu.

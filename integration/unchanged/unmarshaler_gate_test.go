@@ -4,8 +4,11 @@ package unchanged_test
 
 import (
 	"bytes"
+	"sync/atomic"
 	"testing"
 
+	"github.com/IBM/sarama"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -14,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/stuck"
 )
 
 func TestARecordWaitsInItsPlaceIfItsUnmarshalerAsksForThat(t *testing.T) {
@@ -75,4 +79,67 @@ func TestAReplayDecodesARecordAgainAndItsEventTakesEffectOnce(t *testing.T) {
 			require.Equal(testkit.Promise(t), []int{2, 1, 1}, []int{s.runsOf("a"), s.runsOf("plain"), s.runsOf("unframed")})
 		})
 	}
+}
+
+// lacksSchema asks to wait for the record "5", until it is mended.
+type lacksSchema struct{ mended atomic.Bool }
+
+func (u *lacksSchema) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
+	if string(record.Value) == "5" && !u.mended.Load() {
+		return nil, event.RetryAfter(errAway, 10*tick)
+	}
+	return wkafka.DefaultMarshaler{}.Unmarshal(record)
+}
+
+func (s *service) awaitStuckRecord() (found []stuck.Event) {
+	s.t.Helper()
+	s.eventually("a record is stuck", func() bool {
+		var err error
+		found, err = stuck.List(s.t.Context(), s.db, "", stuck.Filter{})
+		return err == nil && len(found) > 0
+	})
+	return found
+}
+
+func TestARecordThatKeepsWaitingForItsUnmarshalerIsStuckAndCanBeSetAside(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]stage{"first stage": firstStage, "second stage": secondStage} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, schemas := newService(t, "kafka"), &lacksSchema{}
+			s.config.Subscriber.Unmarshaler = schemas
+			testkit.Produce(t, record(s.topic, "a", "4"), record(s.topic, "b", "5"), record(s.topic, "c", "6"))
+			start(s, handlers.ConsumerConfig{}, nil)
+			found := s.awaitStuckRecord()
+			require.Len(t, found, 1)
+			require.EqualValues(t, 1, *found[0].Offset)
+			require.Contains(t, found[0].LastError, errAway.Error())
+			require.Equal(testkit.Promise(t), []string{"4"}, s.seen())
+
+			require.NoError(t, stuck.SetAside(t.Context(), s.db, "", found[0], operator, patience))
+			s.awaitRows("done", 2)
+			if name == "second stage" { // a replay waits in the same way in both stages
+				require.NoError(t, s.store.Replay(t.Context(), s.name, found[0].EventID, operator))
+				require.NoError(t, stuck.SetAside(t.Context(), s.db, "", s.awaitStuckRecord()[0], operator, patience))
+			}
+
+			schemas.mended.Store(true)
+			require.NoError(t, s.store.Replay(t.Context(), s.name, found[0].EventID, operator))
+			s.eventually("the record is handled", func() bool { return s.runsOf("5") > 0 })
+			require.Equal(testkit.Promise(t), []string{"4", "6", "5"}, s.seen())
+		})
+	}
+}
+
+func TestARecordThatIsDecodedAtLastIsNoLongerStuck(t *testing.T) {
+	t.Parallel()
+	s, schemas := newService(t, "kafka"), &lacksSchema{}
+	s.config.Subscriber.Unmarshaler = schemas
+	testkit.Produce(t, record(s.topic, "b", "5"), record(s.topic, "c", "6"))
+	s.startWithTransaction(handlers.ConsumerConfig{}, nil)
+	s.awaitStuckRecord()
+	schemas.mended.Store(true)
+	s.awaitRows("done", 2)
+	require.Equal(testkit.Promise(t), []string{"5", "6"}, s.seen())
+	testkit.AwaitQuery(t, s.db, 0, patience, tick, "select count(*) from millrace.inbox_stuck")
 }

@@ -35,6 +35,8 @@ type Consumer struct {
 	NoTransaction bool
 	// Decoder lets the inbox's subscriber decode a record as the broker's subscriber does. It may be nil.
 	Decoder Decoder
+	// Undecoded is the same for both subscribers of a topic. It may be nil.
+	Undecoded Undecoded
 }
 
 // IsOwn reports whether the messages go to a consumer that Millrace's router has declared.

@@ -22,6 +22,15 @@ func DecodeLater(err error) (wait time.Duration, asked bool) {
 	return wait, asked && !event.IsPermanent(err)
 }
 
+// Undecoded shows operators the records of a consumer's topic that wait because of DecodeLater.
+type Undecoded interface {
+	// Waits notes that a record's Unmarshaler has asked to wait, with the error d.Undecodable. raw is the undecoded message, and gone is
+	// closed when the subscriber loses the record. If an operator has set the record aside, deliver raw instead of waiting.
+	Waits(gone <-chan struct{}, raw *message.Message, d event.Delivery) (setAside bool)
+	// Forget says that the record whose raw message had this event_id no longer waits.
+	Forget(id string)
+}
+
 // Decoder decodes a record again that the inbox has stored as undecodable. With noTransaction, an invalid event_id is no error.
 type Decoder func(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error)
 

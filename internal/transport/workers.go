@@ -60,6 +60,11 @@ func (w *Workers) Give() {
 	}
 }
 
+// IsSingle reports whether the broker's subscription has only one worker.
+func (w *Workers) IsSingle() bool {
+	return w != nil && w.busy.Load() != nil && cap(*w.busy.Load()) == 1
+}
+
 // Lendable returns how many workers can be lent while no new event has one.
 func (w *Workers) Lendable() int {
 	if w == nil || w.busy.Load() == nil {

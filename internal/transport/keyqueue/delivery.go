@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -47,7 +48,9 @@ func (w *Workers) work(shared *transport.Workers, stopped <-chan struct{}) {
 func (w *Workers) deliver(p *Partition, q *queue) {
 	head, before := q.head()
 	msg, d := p.source.Decode(p.ctx, head.record)
-	if wait, asked := transport.DecodeLater(d.Undecodable); asked {
+	if wait, asked := transport.DecodeLater(d.Undecodable); !asked {
+		w.forgetWait(q)
+	} else if !w.noteWait(p, q, msg, d) {
 		w.undecoded.Failed(w.config.Logger, transport.DecodingWaits, d.Undecodable, watermill.LogFields{"partition": d.Partition, "offset": d.Offset})
 		q.wait = wait // needs no lock: only proceed reads it, and not while a worker has the queue
 		p.end(q, refused)
@@ -72,6 +75,23 @@ func (w *Workers) deliver(p *Partition, q *queue) {
 	defer p.mu.Unlock()
 	p.stepAside(q, aside, msg, cancel)
 	p.proceed(q)
+}
+
+// noteWait shows operators a record whose Unmarshaler has asked to wait, and reports whether they have set it aside.
+func (w *Workers) noteWait(p *Partition, q *queue, raw *message.Message, d event.Delivery) (setAside bool) {
+	if w.config.Undecoded == nil {
+		return false
+	}
+	q.undecodedID = raw.Metadata[event.IDKey]
+	return w.config.Undecoded.Waits(p.gone, raw, d)
+}
+
+// forgetWait undoes noteWait.
+func (w *Workers) forgetWait(q *queue) {
+	if q.undecodedID != "" {
+		w.config.Undecoded.Forget(q.undecodedID)
+		q.undecodedID = ""
+	}
 }
 
 // await waits for the ack or nack, for a step aside, or until the partition is dropped.

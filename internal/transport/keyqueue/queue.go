@@ -23,6 +23,8 @@ type queue struct {
 	records   []*pending
 	refused   bool          // a message was nacked, and its redelivery is not scheduled yet
 	wait      time.Duration // how long the Unmarshaler wants the redelivery to wait, or 0
+	// undecodedID is the id under which Config.Undecoded knows the first record, while its Unmarshaler asks to wait.
+	undecodedID string
 
 	unavailable bool // see Partition.setUnavailable
 

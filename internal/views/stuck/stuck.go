@@ -1,4 +1,5 @@
 // Package stuck lists the events that consumers with NoTransaction keep nacking or have been handling for a minute, and sets them aside.
+// A record whose Unmarshaler keeps asking to wait counts as nacked, in any consumer.
 //
 // Only the consumer has such an event's payload. So an operator leaves an order on the event's note, and the consumer stores the dead
 // letter when the event next fails.
