@@ -36,8 +36,7 @@
 //	send := func(ctx context.Context, key string, p Payment) (Receipt, error) { ... }   // pass key as the idempotency key
 //	keep := func(ctx context.Context, tx *sql.Tx, p Payment, r Receipt) error { ... }
 //
-//	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-//	err = p.Consume("billing", settings, paid.On(bill))
+//	err = p.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
 //	err = p.Consume("mail", handlers.ConsumerConfig{HandlerTimeout: 4 * time.Second}, handlers.Call(paid, "receipt", send, keep))
 //
 // Choose the route by what your function does:

@@ -14,7 +14,6 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/millracetest"
 )
 
@@ -69,8 +68,7 @@ func ExampleEvent_OnSlice() {
 		_, err := tx.ExecContext(ctx, "insert into visit select unnest($1::text[])", pages)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	if err := kit.Consume("statistics", settings, visited.OnSlice(store)); err != nil {
+	if err := kit.Consume("statistics", handlers.ConsumerConfig{}, visited.OnSlice(store)); err != nil {
 		panic(err)
 	}
 
@@ -90,10 +88,9 @@ func ExampleEvent_Every() {
 		fmt.Println("closing the books at", d.End.Format("15:04 MST"))
 		return nil
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
 	err := errors.Join(
 		dayEnded.Every(kit, "books", "0 3 * * *", "UTC", func(at time.Time) Day { return Day{End: at} }),
-		kit.Consume("books", settings, dayEnded.On(closeBooks)),
+		kit.Consume("books", handlers.ConsumerConfig{}, dayEnded.On(closeBooks)),
 	)
 	if err != nil {
 		panic(err)

@@ -55,8 +55,7 @@ func Example() {
 	}
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	if err := p.Consume("example-bookkeeping", settings, deposited.On(book)); err != nil {
+	if err := p.Consume("example-bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)); err != nil {
 		panic(err)
 	}
 	err = p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {

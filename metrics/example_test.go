@@ -3,14 +3,12 @@ package metrics_test
 import (
 	"database/sql"
 	"fmt"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	_ "github.com/lib/pq" // driver "postgres"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/millrace-go/millrace/metrics"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -24,7 +22,6 @@ func Example() {
 
 	p, err := pipeline.New(db, pipeline.Config{
 		Brokers: []string{"localhost:9092"},
-		Park:    middleware.Park{For: 24 * time.Hour},
 
 		OnApplied: consumers.Applied, OnDuplicate: consumers.Duplicate, OnMismatched: consumers.Mismatched,
 		OnRetried: consumers.Retried, OnDisposed: consumers.Disposed, OnLost: subscribers.Lost,

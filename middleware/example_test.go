@@ -31,7 +31,7 @@ func Example() {
 	invoiced := handlers.Event[Invoice]{Topic: "example.invoices", Type: "invoice.written"}
 	settings := handlers.ConsumerConfig{
 		Retry: &middleware.Retry{MaxRetries: 1},
-		Park:  &middleware.Park{For: 24 * time.Hour},
+		Park:  &middleware.Park{For: time.Hour},
 	}
 
 	ctx, stop := context.WithTimeout(context.Background(), time.Minute)

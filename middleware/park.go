@@ -13,10 +13,10 @@ import (
 // Park configures later tries for an event whose immediate retries have failed. The event is parked: it waits in the inbox while its
 // partition continues. An inbox.Subscriber delivers it again after growing delays with jitter. Each of these deliveries is a round.
 //
-//	middleware.Park{For: 24 * time.Hour} // retry for a day
+//	middleware.Park{For: time.Hour} // retry for an hour
 //
-// With the zero value, an event is parked only if its handler returns event.RetryAfter, or if it keeps causing an infrastructure error,
-// as [DeadLetter] describes. A pipeline's Middleware and handlers.Call retry for a day by default.
+// Without For and MaxRounds, the consumers of a pipeline or router retry for a day. In a chain of your own, an event is then parked only
+// if its handler returns event.RetryAfter, or if it keeps causing an infrastructure error, as [DeadLetter] describes.
 //
 // If a time limits the retries and both delays have their defaults, rounds can come early. One event for each error keeps short delays,
 // and a success after two failed rounds ends the delay of up to two events with the same error. With MaxRounds or with other delays,
@@ -34,13 +34,14 @@ type Park struct {
 	// parked event, or the later events of its key. Set For or MaxRounds, not both.
 	For time.Duration
 	// MaxRounds is the number of rounds after an event was parked. Each round has all the attempts of Retry. Use it only if you need
-	// an exact number of attempts, because it turns off early rounds and the default IdempotencyKeyLifetime of a consumer.
+	// an exact number of attempts, because it turns off early rounds.
 	MaxRounds int
 	// MinDelay is the shortest delay. The first round starts after one to two times MinDelay. The default is 1 s.
 	MinDelay time.Duration
 	// MaxDelay is the longest delay. Delays roughly double until they reach it. The default is 5 min.
 	MaxDelay time.Duration
-	// Policy decides whether later events with the same record key wait. With inbox.Block, the default, they do.
+	// Policy decides whether later events with the same record key wait. With inbox.Block, the default, they do. If the handler
+	// gets one event at a time, events without a key then wait for each other too.
 	Policy inbox.Policy
 }
 

@@ -6,8 +6,7 @@
 //		// ... your statements on tx ...
 //		return paid.Publish(ctx, p.Outbox(), payment)
 //	})
-//	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-//	err = p.Consume("billing", settings, paid.On(pgxtx.Handler(bill)))
+//	err = p.Consume("billing", handlers.ConsumerConfig{}, paid.On(pgxtx.Handler(bill)))
 //
 // Without a declaration, [InTx] attaches the transaction to a message, and [NewPublisher] returns a publisher for one transaction.
 //

@@ -10,7 +10,6 @@ import (
 	pgx "github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -36,8 +35,7 @@ func Example() {
 	}
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	if err := p.Consume("example-credits", settings, refunded.On(credit)); err != nil {
+	if err := p.Consume("example-credits", handlers.ConsumerConfig{}, refunded.On(credit)); err != nil {
 		panic(err)
 	}
 	err = pgxtx.Join(ctx, p.Pool(), func(ctx context.Context, tx pgx.Tx) error {

@@ -15,8 +15,7 @@
 // A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It gives Serve a function that runs
 // its servers, or nil:
 //
-//	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-//	err = p.Consume("order-projection", settings, orderPaid.On(project))
+//	err = p.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //
 // [Pipeline.Endpoints] serves metrics and probes.
 //

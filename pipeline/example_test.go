@@ -11,7 +11,6 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -36,8 +35,7 @@ func Example() {
 	}
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	err = p.Consume("example-billing", settings, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
+	err = p.Consume("example-billing", handlers.ConsumerConfig{}, paid.On(func(ctx context.Context, tx *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through tx
 		return nil
 	}))
@@ -87,8 +85,7 @@ func ExampleOpen_postgresAlone() {
 	check(err)
 	defer p.Close()
 
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	check(p.Consume("billing", settings, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
+	check(p.Consume("billing", handlers.ConsumerConfig{}, paid.On(func(_ context.Context, _ *sql.Tx, payment Payment) error {
 		fmt.Println("billing order", payment.Order) // write the invoice through the transaction
 		return nil
 	})))

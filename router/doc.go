@@ -4,8 +4,7 @@
 // A service needs [New], [Router.Consume], [Router.Outbox] and [Router.Run].
 //
 //	r, err := router.New(db, router.Config{Publisher: publisher, SubscriberConstructor: subscribe}, logger)
-//	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-//	err = r.Consume("order-projection", settings, orderPaid.On(project))
+//	err = r.Consume("order-projection", handlers.ConsumerConfig{}, orderPaid.On(project))
 //	err = r.Run(ctx)
 //
 // A [Router] puts the middleware in the right order and stops its parts in the right order. The package builds no broker's client.

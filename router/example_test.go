@@ -5,13 +5,11 @@ import (
 	"database/sql"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
 )
@@ -32,8 +30,7 @@ func Example() {
 	type Payment struct{ Order string }
 	orderPaid := handlers.Event[Payment]{Topic: "orders", Type: "order.paid"}
 	paid := make(chan string)
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	_ = r.Consume("billing", settings, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
+	_ = r.Consume("billing", handlers.ConsumerConfig{}, orderPaid.On(func(_ context.Context, _ *sql.Tx, p Payment) error {
 		paid <- p.Order
 		return nil
 	}))

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -108,8 +107,7 @@ func (s shop) settle(ctx context.Context, o order) (bool, error) {
 }
 
 func (s shop) consume(r handlers.Registrar) error {
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	return r.Consume("checkout", settings, timedOut.On(s.release))
+	return r.Consume("checkout", handlers.ConsumerConfig{}, timedOut.On(s.release))
 }
 
 // release compensates the reservation. It checks no state, because the timer of a paid order never fires.

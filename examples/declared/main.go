@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -36,8 +35,7 @@ var deposited = handlers.Event[deposit]{Topic: "deposits", Type: "account.deposi
 	Aggregate: "account", AggregateID: func(d deposit) string { return d.Account }}
 
 func serve(ctx context.Context, p *pipeline.Pipeline) {
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	check(p.Consume("bookkeeping", settings, deposited.On(book)))
+	check(p.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(book)))
 	check(p.JoinTx(ctx, func(ctx context.Context, tx *sql.Tx) error { // your rows and the event commit together
 		return deposited.Publish(ctx, p.Outbox(), deposit{Account: "ann", Cents: 500})
 	}))

@@ -83,5 +83,5 @@ func InALoop(handle func(context.Context, *sql.Tx, Payment) error) handlers.Rout
 func Wrap(p *pipeline.Pipeline, route handlers.Route) error {
 	p.Router().AddMiddleware(custom.Tenant)                                  // before
 	after := []message.HandlerMiddleware{custom.TenantSession, custom.Audit} // outermost first
-	return p.Consume("revenue", handlers.ConsumerConfig{Middleware: after, Park: &middleware.Park{For: 24 * time.Hour}}, route)
+	return p.Consume("revenue", handlers.ConsumerConfig{Middleware: after}, route)
 }

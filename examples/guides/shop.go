@@ -6,12 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
@@ -75,8 +73,7 @@ func Register(r handlers.Registrar) error {
 		}
 		return invoiced.Publish(ctx, r.Outbox(), p)
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	return r.Consume("billing", settings, paid.On(bill))
+	return r.Consume("billing", handlers.ConsumerConfig{}, paid.On(bill))
 }
 
 // RegisterRefunds adds a consumer that gets each refund in its current format.
@@ -85,8 +82,7 @@ func RegisterRefunds(r handlers.Registrar) error {
 		_, err := tx.ExecContext(ctx, "insert into invoice values ($1, $2)", p.Order, -p.Cents)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	return r.Consume("refunds", settings, refunded.On(credit))
+	return r.Consume("refunds", handlers.ConsumerConfig{}, refunded.On(credit))
 }
 
 // RegisterWithPgx adds a consumer whose handler takes a pgx transaction.
@@ -95,8 +91,7 @@ func RegisterWithPgx(r handlers.Registrar) error {
 		_, err := tx.Exec(ctx, "update revenue set cents = cents + $1", p.Cents)
 		return err
 	})
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	return r.Consume("revenue", settings, paid.On(count))
+	return r.Consume("revenue", handlers.ConsumerConfig{}, paid.On(count))
 }
 
 // ProjectPayment updates a read model, unless the model has a newer version.

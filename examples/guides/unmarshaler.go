@@ -17,7 +17,7 @@ var ErrRegistryDown = errors.New("the schema registry is down")
 // RegistryUnmarshaler wraps an Unmarshaler that asks a schema registry.
 type RegistryUnmarshaler struct{ Next wkafka.Unmarshaler }
 
-// Unmarshal waits only for an outage. Waiting for a bad record would stop its partition for ever.
+// Unmarshal waits only for an outage. Waiting for a bad record would stop its partition until you set it aside.
 func (u RegistryUnmarshaler) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
 	msg, err := u.Next.Unmarshal(record)
 	if errors.Is(err, ErrRegistryDown) { // your client's error for a timeout, a refused connection or HTTP 5xx

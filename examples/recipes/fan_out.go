@@ -11,7 +11,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 )
 
 // FeeTables has the accounts, and a row for each fee that they were charged.
@@ -56,11 +55,10 @@ func RegisterFees(r handlers.Registrar, pageSize int) error {
 		}
 		return pageDue.Publish(ctx, r.Outbox(), page{Day: p.Day, After: accounts[len(accounts)-1]})
 	}
-	park := &middleware.Park{For: 24 * time.Hour}
 	return errors.Join(
 		pageDue.Every(r, "fees", "@daily", "UTC", func(at time.Time) page { return page{Day: at} }),
-		r.Consume("fee-pages", handlers.ConsumerConfig{Park: park}, pageDue.On(fanOut)),
-		r.Consume("fees", handlers.ConsumerConfig{Batch: 60, Park: park}, feeDue.On(charge)),
+		r.Consume("fee-pages", handlers.ConsumerConfig{}, pageDue.On(fanOut)),
+		r.Consume("fees", handlers.ConsumerConfig{Batch: 60}, feeDue.On(charge)),
 	)
 }
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -52,8 +51,7 @@ func RegisterProfileView(r handlers.Registrar) error {
 			p.ID, p.Name, e.AggregateVersion)
 		return err
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	return r.Consume("profile-view", settings, saved.On(project))
+	return r.Consume("profile-view", handlers.ConsumerConfig{}, saved.On(project))
 }
 
 // ErrBehind means that the read model does not have the write yet.

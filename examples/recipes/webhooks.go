@@ -54,7 +54,7 @@ func RegisterWebhooks(r handlers.Registrar, client *http.Client, now func() time
 		HandlerTimeout:   5 * time.Second,
 		Parallelism:      64,   // well above the number of endpoints that hang at one time
 		NoCircuitBreaker: true, // failing customers say nothing about the others
-		Park:             &middleware.Park{For: 24 * time.Hour, MinDelay: 5 * time.Second, MaxDelay: 30 * time.Minute},
+		Park:             &middleware.Park{MinDelay: 5 * time.Second, MaxDelay: 30 * time.Minute},
 	}
 	return r.Consume("webhooks", config, handlers.Call(webhookDue, "send", s.send, noteSuccess))
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -27,8 +26,7 @@ func runBilling(ctx context.Context, config pipeline.Config) error {
 	for _, shard := range shards {
 		routes = append(routes, placed(shard).On(bill))
 	}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	if err := p.Consume("invoices", settings, routes...); err != nil {
+	if err := p.Consume("invoices", handlers.ConsumerConfig{}, routes...); err != nil {
 		return errors.Join(err, p.Close())
 	}
 	return p.Serve(ctx, nil)

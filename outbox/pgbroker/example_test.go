@@ -5,13 +5,11 @@ import (
 	"database/sql"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 	"github.com/millrace-go/millrace/router"
@@ -41,8 +39,7 @@ func Example() {
 	defer mounted.Close()
 
 	joined := handlers.Event[string]{Topic: "members", Type: "member.joined"}
-	settings := handlers.ConsumerConfig{Park: &middleware.Park{For: 24 * time.Hour}}
-	check(mounted.Consume("welcome", settings, joined.On(func(_ context.Context, _ *sql.Tx, name string) error {
+	check(mounted.Consume("welcome", handlers.ConsumerConfig{}, joined.On(func(_ context.Context, _ *sql.Tx, name string) error {
 		fmt.Println("Welcome,", name)
 		stop()
 		return nil

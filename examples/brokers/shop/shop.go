@@ -26,7 +26,6 @@ import (
 
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/router"
@@ -82,7 +81,7 @@ func run[R Router](command string, open Open[R]) error {
 		return order(ctx, db)
 	}
 
-	config := router.Config{ConsumeOnly: command == "consume", Park: middleware.Park{For: 24 * time.Hour}}
+	config := router.Config{ConsumeOnly: command == "consume"}
 	config.Forwarder.Outbox.Lease = 3 * time.Second // a killed relay is replaced soon
 	r, err := open(db, brokerURL, Topics, config, watermill.NewStdLogger(false, false))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 func main() { shop.Main(newPipeline) }
 
 func newPipeline(db *sql.DB, broker string, _ map[string][]string, c router.Config, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
-	config := pipeline.Config{Brokers: []string{broker}, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder, Park: c.Park}
+	config := pipeline.Config{Brokers: []string{broker}, ConsumeOnly: c.ConsumeOnly, Forwarder: c.Forwarder}
 	config.Subscriber.SessionTimeout = 6 * time.Second // a killed consumer is replaced soon
 	return pipeline.New(db, config, logger)
 }
