@@ -76,3 +76,18 @@ func TestHandleNeedsNoSettingForTheDatabasesLevelAndTheTenant(t *testing.T) {
 	testkit.Eventually(t, func() bool { return len(s.column("topic")) == 2 }, patience, 20*time.Millisecond)
 	require.Equal(t, "acme serializable", s.column("concat(tenant, ' ', encode(payload, 'escape'))")[1])
 }
+
+func TestAPublishedFollowUpStaysOneEventAndCanBeCopiedForAnAudit(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	_, err := middleware.Dedup{DB: s.db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		followUp := event.New("invoice.made", nil)
+		followUp.SetContext(msg.Context())
+		s.publish("invoices", followUp)
+		s.publish("invoices", followUp)
+		s.publish("audit", followUp.Copy()) // under the same id, it would wait for the handler's transaction
+		return nil, nil
+	})(event.New("order.paid", nil))
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), []string{"invoices", "audit"}, s.column("topic"))
+}
