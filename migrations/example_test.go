@@ -12,7 +12,7 @@ import (
 
 // For a tool of one's own: the whole schema as a script.
 func ExampleSQL() {
-	script, err := migrations.SQL(migrations.Config{Schema: "acme"6})
+	script, err := migrations.SQL(migrations.Config{Schema: "acme", Shards: 16})
 	fmt.Println(err)
 	fmt.Println(strings.Contains(script, `create table "acme".outbox (`))
 	// Output:
