@@ -348,7 +348,7 @@ func TestReconcileRepairSendsWhatIsMissingAndOnlyWhatWasConfirmed(t *testing.T) 
 	done := reconcile(0, "repair", "--dry-run", "--json")
 	done.document(t, &report)
 	require.Subset(t, done.names(t), []string{"repair_id", "run_id", "found", "sent", "skipped", "failed", "dry_run", "events", "events[].event_id"})
-	require.Contains(t, done.stderr, "kafka.partitioner", "none is set, and records without keys show none")
+	require.NotContains(t, done.stderr, "kafka.partitioner", "the relay has stored it")
 	require.True(t, report.DryRun)
 	require.Equal(t, []int{2, 2, 0}, []int{report.Found, report.Count, report.Sent})
 
