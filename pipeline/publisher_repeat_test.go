@@ -71,14 +71,16 @@ func TestARepeatAfterAnUnknownOutcomeIsTheSameEvent(t *testing.T) {
 	t.Parallel()
 	const inStatement, atCommit = "the payment", "commit\x00"
 	payment := func(metadata ...string) *message.Message { return plain(t.Context(), inStatement, metadata...) }
+	versioned := payment(event.AggregateTypeKey, "a", event.AggregateIDKey, "1", event.AggregateVersionKey, "1")
+	poisoned := payment(event.IDKey, "e-1", wmiddleware.PoisonedTopicKey, "in", wmiddleware.ReasonForPoisonedKey, "bad")
 	for name, c := range map[string]struct {
 		lost     string
 		messages []*message.Message
 	}{
 		"one message":        {inStatement, []*message.Message{payment()}},
 		"two equal messages": {inStatement, []*message.Message{payment(), payment()}},
-		"a transaction":      {atCommit, []*message.Message{payment(event.AggregateTypeKey, "a", event.AggregateIDKey, "1", event.AggregateVersionKey, "1"), payment()}},
-		"a poison copy":      {atCommit, []*message.Message{payment(event.IDKey, "e-1", wmiddleware.PoisonedTopicKey, "in", wmiddleware.ReasonForPoisonedKey, "bad")}},
+		"a transaction":      {atCommit, []*message.Message{versioned, payment()}},
+		"a poison copy":      {atCommit, []*message.Message{poisoned}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,6 +1,7 @@
 package followup
 
 import (
+	"database/sql"
 	"encoding/hex"
 	"unsafe"
 
@@ -50,3 +51,13 @@ func HandBack(messages, copies []*message.Message) {
 }
 
 func hasGenerated(msg *message.Message) bool { return Generated(msg.UUID, msg.Metadata[idKey]) }
+
+// HasLeft reports whether msg has got its id in a handler's transaction, although tx, which may be nil, is no handler's.
+func HasLeft(tx *sql.Tx, msg *message.Message) bool {
+	const version = 14 // the index of a UUID's version digit: NewID makes 7, and a derived id has 5
+	if !hasGenerated(msg) || msg.UUID[version] == '7' {
+		return false
+	}
+	_, inHandler := completers.Load(tx)
+	return !inHandler
+}
