@@ -53,7 +53,7 @@ func TestNothingThatRunsOftenReadsTheWholeInbox(t *testing.T) {
 		pick   = filter + `'{}', '{}', true, 1000, 5, false`
 		key    = `'c1', 'orders', sha256('1')`
 		job    = `'00000000-0000-0000-0000-000000000001'`
-		arrays = `'{e1,e4}', '{orders,orders}', '{0,0}', '{1,2}', '{a,b}'`
+		arrays = `'{e1,e4}', '{orders,orders}', '{0,0}', '{1,2}', '{a,b}', '{t,f}'`
 	)
 	statements := []struct{ files, arguments, state string }{
 		{"mark_batch", limits + `'c1', '{a,b}', '{1,1}', '{orders,orders}', '{0,0}', '{1,2}', '{now,now}', '{a,b}', '{a,b}', 1000, true`, ""},
