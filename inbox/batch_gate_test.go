@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -268,8 +269,11 @@ func TestWhatIsQueuedIsCommittedDuringAShutdown(t *testing.T) {
 			r := newQueueRig(t, driver, inbox.BatchConfig{Size: size})
 			ctx, shutDown := context.WithCancel(t.Context())
 			defer shutDown()
+			acked := make(chan struct{}) // only after an ack does a success count although the context has ended
+			close(acked)
 			var ended []<-chan result
 			for _, e := range some(size) {
+				ctx := admission.With(ctx, e.Consumer, e.ID, admission.Terms{Acked: acked})
 				ended = append(ended, r.once(ctx, e, func(ctx context.Context, _ *sql.Tx) error {
 					if e.ID == some(size)[size-1].ID {
 						defer shutDown()

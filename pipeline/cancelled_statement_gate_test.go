@@ -52,6 +52,11 @@ func TestAHandlerThatIgnoresACancelledStatementStopsOnlyItsKey(t *testing.T) {
 				}
 				return nil
 			}))
+			if c.config.HandlerTimeout > 0 { // the handler's own context has ended, and each round would end in the same way
+				awaitStates(t, owner, "dead 1, done 2")
+				require.Contains(t, testkit.Scan[string](t, owner, "select last_error from millrace.inbox where state = 'dead'"), "HandlerTimeout")
+				return
+			}
 			awaitStates(t, owner, "blocked 1, done 1, parked 1")
 			require.Contains(t, testkit.Scan[string](t, owner, "select last_error from millrace.inbox where state = 'parked'"), "cancelled statement")
 		})
