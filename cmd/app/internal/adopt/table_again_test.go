@@ -11,6 +11,8 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
+const handledByBilling = "string_agg(event_id, ' ' order by event_id) from millrace.inbox where consumer = 'billing' and state = 'done'"
+
 func TestASecondMoveRepeatsNothingThatTheOldCodeHasHandled(t *testing.T) {
 	t.Parallel()
 	failing := map[string]error{"audit": nil, "billing": event.RetryAfter(errors.New("a bug"), time.Hour)}
@@ -38,10 +40,25 @@ func TestASecondMoveRepeatsNothingThatTheOldCodeHasHandled(t *testing.T) {
 
 			s.run(0, s.importing("--broker", "postgres", "--plain-topic", s.topic)...)
 			s.exec("update millrace.inbox set due_at = now() where state = 'parked'")
-			const handled = "string_agg(event_id, ' ' order by event_id) from millrace.inbox where consumer = 'billing' and state = 'done'"
-			s.consumeAlone(c.firstStage, "(select "+handled+") like '%d'", map[string]error{"billing": nil})
-			require.Equal(testkit.Promise(t), c.want, s.value(handled))
+			s.consumeAlone(c.firstStage, "(select "+handledByBilling+") like '%d'", map[string]error{"billing": nil})
+			require.Equal(testkit.Promise(t), c.want, s.value(handledByBilling))
 			s.run(0, "reconcile", "run", "--broker", "postgres")
 		})
 	}
+}
+
+// A rollback does not wait for a forgotten consumer, so nobody gives its later events to the old code.
+func TestASecondMoveDeliversWhatWasSentAfterTheConsumerWasForgotten(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.consumeAlone(false, "count(*) = 6 from millrace.inbox", map[string]error{"audit": nil, "billing": nil})
+	s.run(0, "retention", "forget", "billing", "--topic", s.topic, "--reason", "stopped for repairs")
+	s.writePlain("d")
+	s.consumeAlone(false, "count(*) = 7 from millrace.inbox", map[string]error{"audit": nil})
+	s.run(0, rollingBack()...)
+	s.writePlain("e")
+
+	s.run(0, s.importing("--broker", "postgres", "--plain-topic", s.topic)...)
+	s.consumeAlone(false, "(select "+handledByBilling+") like '%e'", map[string]error{"billing": nil})
+	require.Equal(testkit.Promise(t), "a b c d e", s.value(handledByBilling))
 }
