@@ -86,6 +86,14 @@ func TestOnLibPQTheLastRootCertificateOfTheAddressWins(t *testing.T) {
 	}
 }
 
+// The default sslmode is chosen for the last one.
+func TestOnLibPQTheLastHostAddressWins(t *testing.T) {
+	t.Parallel()
+	config, err := postgres.ParsePQ("postgres://localhost/shop?hostaddr=192.0.2.1&hostaddr=127.0.0.1", connstring.PQ)
+	require.NoError(t, err)
+	require.Equal(t, "127.0.0.1", config.Hostaddr.String())
+}
+
 func TestASocketAtTheStartOfAListDoesNotTurnTLSOffForOtherHosts(t *testing.T) {
 	t.Parallel()
 	server, err := pq.NewConfig(testkit.DSN(t)) // it has no TLS

@@ -22,8 +22,8 @@ func (p parameter) standardName() string {
 	return p.name
 }
 
-// withoutOverridden returns a URL that names its login, its database and its root certificate only once, because the drivers choose
-// differently between two values. As in libpq, the last parameter wins. An empty one overrides no part of the login.
+// withoutOverridden returns a URL that names its login, its database, its hostaddr and its root certificate only once, because the
+// drivers choose differently between two values. As in libpq, the last parameter wins. An empty one overrides no part of the login.
 func (a Address) withoutOverridden() Address {
 	var kept []parameter
 	for _, p := range a.parameters {
@@ -32,7 +32,7 @@ func (a Address) withoutOverridden() Address {
 		if p.value == "" && ofLogin {
 			continue
 		}
-		if p.value != "" && (ofLogin || p.name == "sslrootcert") {
+		if p.value != "" && (ofLogin || p.name == "hostaddr" || p.name == "sslrootcert") {
 			kept = slices.DeleteFunc(kept, func(earlier parameter) bool { return earlier.name == p.name })
 		}
 		kept = append(kept, p)
