@@ -63,3 +63,17 @@ func TestAMessageThatAnEarlierReleaseStoredAsAMismatchTakesNoSecondEffect(t *tes
 		require.Equal(testkit.Promise(t), 1, r.effects())
 	})
 }
+
+func TestAPoisonCopyThatArrivesBeforeItsOriginalIsTheSameEvent(t *testing.T) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, _ *testkit.Log) {
+		deliver, original := r.byUUID(dedup, write), message.NewMessage("u-1", []byte("{}"))
+		poison := original.Copy()
+		poison.Metadata[stock.PoisonedTopicKey] = "placed"
+		deliver("retries", poison)
+		deliver("placed", original)
+		require.Equal(testkit.Promise(t), 1, r.effects())
+
+		deliver("paid", original)
+		require.Equal(testkit.Promise(t), 2, r.effects())
+	})
+}

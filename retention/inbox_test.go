@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -36,6 +37,21 @@ func TestOnlyRowsOutsideTheWindowThatAreFinalGo(t *testing.T) {
 	}
 	require.EqualValues(t, 9, r.count("select count(*) from millrace.inbox"))
 	require.EqualValues(t, 3, r.count("select count(*) from millrace.inbox where event_id in ('old-dead', 'old-parked', 'old-blocked')"))
+}
+
+func TestARowStaysWhileItsUUIDHasARowOnAnotherTopic(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	second := header.TopicID("passed-on", "payments")
+	r.row("alone", "done", 15*day, nil)
+	r.row("passed-on", "done", 15*day, nil)
+	r.row(second, "done", day, nil)
+	r.exec("update millrace.inbox set topic = 'payments' where event_id = $1", second)
+	require.EqualValues(t, 1, r.clean(retention.Config{}).Deleted["inbox"])
+	require.EqualValues(t, 1, r.count("select count(*) from millrace.inbox where event_id = 'passed-on'"))
+
+	r.exec("delete from millrace.inbox where event_id = $1", second)
+	require.EqualValues(t, 1, r.clean(retention.Config{}).Deleted["inbox"])
 }
 
 func TestARowStaysWhileItsRecordMayComeAgain(t *testing.T) {

@@ -62,6 +62,23 @@ func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
 	require.Zero(t, s.rows("dead"))
 }
 
+func TestTheFirstStageKnowsARecordThatTheSecondHasHandledOnASecondTopic(t *testing.T) {
+	t.Parallel()
+	s := newService(t, "kafka")
+	read := func(start stage, payload string) {
+		testkit.Produce(t, record(s.topic, "passed-on", payload))
+		r := start(s, handlers.ConsumerConfig{}, nil)
+		s.eventually("the record is handled", func() bool { return s.runsOf(payload) > 0 })
+		r.stop()
+		testkit.Commit(t, s.name, s.topic, 0)
+	}
+	read(secondStage, "placed")
+	s.topic = testkit.Topic(t, 1)
+	read(secondStage, "paid")
+	read(firstStage, "paid again")
+	require.Equal(testkit.Promise(t), []string{"placed", "paid", "paid again"}, s.seen())
+}
+
 // searches counts the statements that look for derived ids.
 type searches struct{ atomic.Int32 }
 

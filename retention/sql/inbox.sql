@@ -8,7 +8,7 @@
 -- $14 the time from which rows may have an unread copy, or null.
 -- {{lock}} locks the rows, except in a dry run.
 -- One row: rows deleted, duplicates deleted, and JSON with the reasons for keeping rows.
--- Indexes: outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
+-- Indexes: inbox_pkey, outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
 with page as materialized (
   select ctid as tid, consumer, topic, event_id, state, created_at, updated_at, kafka_partition, kafka_offset, {{owed}} as owed
     from {{schema}}.inbox i where ctid = any($3::text::tid[])
@@ -35,6 +35,9 @@ with page as materialized (
                         and not exists (select from {{schema}}.outbox_receipt_batch b
                                          where b.shard = o.shard and b.bucket = o.position >> 10 and o.position = any(b.positions)
                                            and b.sent_at < $4::timestamptz) offset 0) then 'event_kept'
+              -- Only this row leads a redelivery to the row of another topic's message with the same UUID.
+              when (select true from {{schema}}.inbox i, (select p.event_id as uuid) e
+                     where i.consumer = (select $1::text) and {{topic_ids}} order by i.event_id limit 1) then 'event_kept'
               else '' end as verdict
     from page p
    where p.consumer = $1::text and p.topic = $2::text

@@ -60,3 +60,13 @@ const (
 	// resultRounds counts the decoding as one round of the decoded event.
 	resultRounds = `i.rounds + (i.event_id <> own.event_id)::integer`
 )
+
+// These terms find the rows of messages whose UUID was already the id of another topic's message. header.TopicID makes their ids.
+const (
+	// UUIDDigits is how many digits of such an id depend on the UUID alone.
+	UUIDDigits = 22
+
+	// topicIDs is {{topic_ids}}: the id of the inbox row i is such an id for the UUID e.uuid. Index: inbox_pkey.
+	topicIDs      = `i.event_id between ` + topicIDPrefix + ` and ` + topicIDPrefix + ` || '~'`
+	topicIDPrefix = `'derived:' || left(encode(sha256(convert_to(e.uuid, 'UTF8')), 'hex'), {{uuid_digits}})`
+)

@@ -12,5 +12,7 @@ select array(
            where i.consumer = (select $1::text) and i.event_id between e.id and e.id order by i.event_id limit 1) is null
      and (e.uuid = '' or (select i.kafka_offset from {{schema}}.inbox i
            where i.consumer = (select $1::text) and i.event_id between e.uuid and e.uuid order by i.event_id limit 1) is distinct from e.at)
+     and (e.uuid = '' or e.at <> all(array(select i.kafka_offset from {{schema}}.inbox i
+           where i.consumer = (select $1::text) and {{topic_ids}} order by i.event_id)) is not false)
      and not exists (select from {{schema}}.inbox_key k where k.consumer = $1::text and k.topic = $2::text and k.key_hash = e.key_hash offset 0)
 )::text
