@@ -227,7 +227,7 @@ func TestParkingUnderConsumeLogsErrorsUpToALimit(t *testing.T) {
 
 func TestAHandlerThatAlwaysSucceedsAfterHandlerTimeoutHasOneRound(t *testing.T) {
 	t.Parallel()
-	for _, noTransaction := range []bool{true, false} {
+	for noTransaction, attempts := range map[bool]int{true: 1, false: 4} {
 		s := newWatchedService(t, pipeline.Config{})
 		var calls atomic.Int32
 		s.onOwnRouter(handlers.ConsumerConfig{NoTransaction: noTransaction, HandlerTimeout: 200 * time.Millisecond}, func(msg *message.Message) error {
@@ -237,7 +237,7 @@ func TestAHandlerThatAlwaysSucceedsAfterHandlerTimeoutHasOneRound(t *testing.T) 
 		}, s.Middleware)
 		s.publish(1)
 		s.awaitRows("dead", 1)
-		require.EqualValues(t, 4, calls.Load())
+		require.EqualValues(t, attempts, calls.Load())
 		require.Eventually(t, func() bool { return len(s.log.Errors("HandlerTimeout")) > 0 }, patience, 10*time.Millisecond)
 	}
 }
