@@ -43,6 +43,18 @@ func TestWithoutParkAnEventWaitsForAReplayInItsPartition(t *testing.T) {
 	}
 }
 
+func TestWithoutParkAStopFailsNoReplay(t *testing.T) {
+	t.Parallel()
+	w, stopping := newWatched(t), make(chan struct{})
+	replay := w.replayed()
+	replay.SetContext(event.ContextWithStopping(replay.Context(), stopping))
+	require.Equal(t, nack, w.deliver(replay, func(sent *message.Message) {
+		close(stopping)
+		sent.Nack()
+	}))
+	require.Equal(testkit.Promise(t), "e1 parked", w.rows())
+}
+
 func TestWithParkAnEventIsStoredBehindAReplay(t *testing.T) {
 	t.Parallel()
 	w := newWithoutTx(t)
