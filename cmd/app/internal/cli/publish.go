@@ -50,7 +50,7 @@ Events without an event_id need a name for the import, such as --import
 credits-march. Their ids are derived from the topic, that name, the content,
 and how often that content came before. Under the same name, a file writes
 nothing twice, even after a crash or after you add, delete or sort lines.
-Under another name, all its events are new.
+Under another name, all its events are new. Give each file its own name.
 Ids compare byte for byte: case and spaces matter.
 
 A bad line is refused with its number, and nothing of its batch is written.
@@ -98,15 +98,16 @@ func (a *app) publish(cmd *cobra.Command, f publishFlags) error {
 	defer file.Close()
 	n := command.Need{Postgres: true, Tables: true}
 	return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-		return a.reportPublished(publish.File(ctx, db, file, publish.Config{
+		report, err := publish.File(ctx, db, file, publish.Config{
 			Schema: c.Schema, Topic: f.topic, Import: f.name, Batch: f.batch, MaxRecordBytes: c.Kafka.MaxMessageBytes,
 			DryRun: f.dryRun, Say: a.Say,
-		}))
+		})
+		return a.reportPublished(report, f.name, err)
 	})
 }
 
 // reportPublished prints the report after an error too, because committed batches stay written.
-func (a *app) reportPublished(r publish.Report, publishErr error) error {
+func (a *app) reportPublished(r publish.Report, name string, publishErr error) error {
 	err := a.Document(r, func(t table.Writer) {
 		t.AppendRows([]table.Row{
 			{"read", r.Read}, {"written", r.Written}, {"duplicates", r.Duplicates}, {"skipped", r.Skipped}, {"refused", r.Refusals()},
@@ -127,7 +128,8 @@ func (a *app) reportPublished(r publish.Report, publishErr error) error {
 	}
 	switch {
 	case errors.Is(publishErr, publish.ErrNoName):
-		return command.Usage(fmt.Errorf("%w: add --import NAME. Use the same name to repeat or finish an import, and another name for new events", publishErr))
+		return command.Usage(fmt.Errorf("%w: add --import NAME. Give each file and each scheduled run its own name. "+
+			"Use it again only to repeat or finish that import", publishErr))
 	case publishErr != nil:
 		return fmt.Errorf("%w (run the same again: nothing is written twice)", publishErr)
 	case r.Read == 0:
@@ -136,6 +138,9 @@ func (a *app) reportPublished(r publish.Report, publishErr error) error {
 		a.Say("This was a dry run, so nothing was written.")
 	case r.Duplicates == r.Read && r.Unnamed == 0:
 		a.Say("The outbox has all these events already, so nothing was written. New events need another event_id or --import.")
+	case name != "" && r.Duplicates > r.Unnamed:
+		a.Say("%d events were left out as duplicates. If you have used --import %q for another file, they may be new events with equal content. "+
+			"Then publish them with an event_id, and give each file its own name.", r.Duplicates-r.Unnamed, name)
 	}
 	switch {
 	case r.Refusals() == 0 && r.Unnamed > 0:
