@@ -35,13 +35,13 @@ import (
 // Your messages do not get these ids. Watermill's forwarder.NewPublisher may wrap this publisher, or be wrapped by it. Close closes
 // publisher.
 func WithEventIDs(publisher message.Publisher) message.Publisher {
-	return &identifyingPublisher{publisher}
+	return &identifyingPublisher{home.Wrapper{Publisher: publisher}}
 }
 
-type identifyingPublisher struct{ message.Publisher }
+type identifyingPublisher struct{ home.Wrapper }
 
 // String lets a consumer see which publisher a handler's returned messages are meant for.
-func (p *identifyingPublisher) String() string { return home.NameOf(p.Publisher) }
+func (p *identifyingPublisher) String() string { return home.Name(p, home.IdentifyingPublisher) }
 
 func (p *identifyingPublisher) Publish(topic string, messages ...*message.Message) error {
 	identified := slices.Clone(messages)

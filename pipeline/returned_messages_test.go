@@ -1,6 +1,8 @@
 package pipeline_test
 
 import (
+	"fmt"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,6 +29,7 @@ func (m *team) returning(publisher message.Publisher) (runs *atomic.Int32) {
 		runs.Add(1)
 		return []*message.Message{message.NewMessage("invoice", []byte("secret"))}, nil
 	})
+	runtime.GC() // the publisher's name must outlast a collection
 	testkit.Run(m.t, router)
 	return runs
 }
@@ -50,6 +53,9 @@ func TestReturnedMessagesThatWouldMissTheirPublisherFailAfterOneRun(t *testing.T
 		"a decorator with keys":  func(m *team) message.Publisher { return outbox.WithKeys(decorated(m), oneKey) },
 		"a GoChannel":            func(*team) message.Publisher { return gochannel.NewGoChannel(gochannel.Config{}, nil) },
 		"Kafka, which is unused": func(m *team) message.Publisher { return stockPublisher(m.t) },
+		"another pipeline with keys": func(m *team) message.Publisher {
+			return outbox.WithKeys(idle(m.t, testkit.Migrated(m.t), pipeline.Config{Broker: pipeline.Postgres}).Publisher(), oneKey)
+		},
 		"another pipeline": func(m *team) message.Publisher {
 			return idle(m.t, testkit.Migrated(m.t), pipeline.Config{Broker: pipeline.Postgres}).Outbox()
 		},
@@ -65,6 +71,20 @@ func TestReturnedMessagesThatWouldMissTheirPublisherFailAfterOneRun(t *testing.T
 			require.Contains(t, testkit.Scan[string](t, m.db, "select last_error from millrace.inbox"), "would miss the handler's publisher")
 			require.EqualValues(t, 1, runs.Load())
 		})
+	}
+}
+
+// Watermill's metrics have the name as the label publisher_name.
+func TestAPublishersNameIsThatOfItsType(t *testing.T) {
+	t.Parallel()
+	p := idle(t, testkit.Migrated(t), pipeline.Config{Broker: pipeline.Postgres})
+	for name, publisher := range map[string]message.Publisher{
+		"publishing.Publisher":        p.Publisher(),
+		"outbox.ContextPublisher":     p.Outbox(),
+		"outbox.keyedPublisher":       outbox.WithKeys(p.Publisher(), oneKey),
+		"outbox.identifyingPublisher": outbox.WithEventIDs(p.Outbox()),
+	} {
+		require.Equal(t, name, fmt.Sprint(publisher))
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
+	"unique"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -27,10 +27,12 @@ const databaseSQL = `select extract(epoch from pg_postmaster_start_time())::text
 
 // Home is embedded in outbox.ContextPublisher, so that a router can set it without an exported name. The zero value refuses nothing.
 type Home struct {
-	db          *sql.DB
-	schema      string
-	destination string // see names.go
-	direct      string // the name of a broker's publisher that leads to the destination too
+	db           *sql.DB
+	schema       string
+	destinations []string // the pipeline's own outbox, or the sorted addresses of its Kafka cluster
+
+	direct string                  // the name of a broker's publisher that leads there too
+	names  []unique.Handle[string] // the names of Millrace's publishers that lead there: see names.go
 
 	refusals attachment.Map[sql.DB, *error] // by the pool of a transaction; the error is nil if that pool reaches db's database
 
@@ -38,7 +40,7 @@ type Home struct {
 	written map[string]time.Time // when each topic was first written
 }
 
-// destinationKey is the key of a destination among the notes of a pool.
+// destinationKey is the key of the destinations among the notes of a pool.
 type destinationKey struct{ schema string }
 
 // Homed is a type that embeds Home.
@@ -49,21 +51,23 @@ func (h *Home) home() *Home { return h }
 // Set must be called before the publisher is used. relay is the relay's publisher, or nil.
 func Set(publisher Homed, db *sql.DB, schema string, relay message.Publisher) {
 	h := publisher.home()
-	h.db, h.schema, h.direct = db, schema, NameOf(relay)
-	h.setDestination(fmt.Sprintf("schema %s of pool %p", schema, txcontext.Source(db)))
+	h.db, h.schema = db, schema
+	h.setDestinations([]string{fmt.Sprintf("schema %s of pool %p", schema, txcontext.Source(db))}, NameOf(relay))
 }
 
 // SetKafka follows Set if the broker is Kafka.
 func SetKafka(publisher Homed, brokers []string) {
-	h := publisher.home()
-	h.direct = KafkaPublisher
-	h.setDestination(onKafka + strings.Join(slices.Sorted(slices.Values(brokers)), ","))
+	publisher.home().setDestinations(slices.Sorted(slices.Values(brokers)), KafkaPublisher)
 }
 
-func (h *Home) setDestination(destination string) {
-	h.destination = destination
-	postgres.StateOf(h.db).Notes.Store(destinationKey{h.schema}, destination)
+func (h *Home) setDestinations(destinations []string, direct string) {
+	h.destinations = destinations
+	h.internNames(direct)
+	postgres.StateOf(h.db).Notes.Store(destinationKey{h.schema}, destinations)
 }
+
+// leadsTo reports whether destination is one of h's. So two lists of Kafka brokers mean one cluster if they share an address.
+func (h *Home) leadsTo(destination string) bool { return slices.Contains(h.destinations, destination) }
 
 // Check fails if tx belongs to another database, from which events would not reach the publisher's destination. A handler's event then
 // fails too, even if the handler hides the error.
@@ -80,7 +84,7 @@ func Check(ctx context.Context, publisher Homed, tx txcontext.Tx) error {
 		return nil
 	}
 	noted, _ := postgres.StateOf(pool).Notes.Load(destinationKey{h.schema})
-	if other, known := noted.(string); known && h.leadsTo(other) || !known && scope.Rows == nil {
+	if other, known := noted.([]string); known && slices.ContainsFunc(other, h.leadsTo) || !known && scope.Rows == nil {
 		return nil
 	}
 	err := h.compare(ctx, pool, tx.SQL)
