@@ -1,6 +1,8 @@
 package pipeline_test
 
 import (
+	"context"
+	"database/sql"
 	"errors"
 	"testing"
 	"time"
@@ -75,6 +77,27 @@ func TestHandleNeedsNoSettingForTheDatabasesLevelAndTheTenant(t *testing.T) {
 	testkit.Run(t, s)
 	testkit.Eventually(t, func() bool { return len(s.column("topic")) == 2 }, patience, 20*time.Millisecond)
 	require.Equal(t, "acme serializable", s.column("concat(tenant, ' ', encode(payload, 'escape'))")[1])
+}
+
+func TestAPublishedFollowUpCanBeCopiedIntoAnIndependentTransaction(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	events := idle(t, db, pipeline.Config{Broker: pipeline.Postgres}).Outbox()
+	_, err := middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		followUp := event.New("invoice.made", nil)
+		followUp.SetContext(msg.Context())
+		require.NoError(t, events.Publish("invoices", followUp))
+		stored := followUp.UUID
+		err := outbox.IndependentTx(msg.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, "set local lock_timeout = '5s'") // under the same id, it would wait for the handler's transaction
+			followUp.SetContext(ctx)
+			return errors.Join(err, events.Publish("audit", followUp))
+		})
+		require.Equal(t, stored, followUp.UUID)
+		return nil, err
+	})(event.New("order.paid", nil))
+	require.NoError(t, err)
+	require.Equal(testkit.Promise(t), []string{"audit", "invoices"}, testkit.Column[string](t, db, "select topic from millrace.outbox order by 1"))
 }
 
 func TestAPublishedFollowUpStaysOneEventAndCanBeCopiedForAnAudit(t *testing.T) {

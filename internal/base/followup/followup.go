@@ -26,11 +26,12 @@ func Begin(tx *sql.Tx, complete func(topic string, msg *message.Message)) {
 func End(tx *sql.Tx) { completers.Delete(tx) }
 
 // Complete returns the messages to write in tx. Between Begin and End they are copies, and the caller's messages get only their new ids.
+// Elsewhere they stay as they are, unless a handler has published them already.
 func Complete(tx *sql.Tx, topic string, messages []*message.Message) []*message.Message {
 	found, _ := completers.Load(tx)
 	complete, ok := found.(func(string, *message.Message))
 	if !ok {
-		return messages
+		return renewLeft(tx, messages)
 	}
 	copies := make([]*message.Message, len(messages))
 	for i, msg := range messages {

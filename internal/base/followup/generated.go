@@ -3,6 +3,7 @@ package followup
 import (
 	"database/sql"
 	"encoding/hex"
+	"slices"
 	"unsafe"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -60,4 +61,20 @@ func HasLeft(tx *sql.Tx, msg *message.Message) bool {
 	}
 	_, inHandler := completers.Load(tx)
 	return !inHandler
+}
+
+// renewLeft replaces each message that HasLeft by a copy with a new id. Under its own id, it would wait for its handler's transaction.
+func renewLeft(tx *sql.Tx, messages []*message.Message) []*message.Message {
+	hasLeft := func(msg *message.Message) bool { return msg != nil && HasLeft(tx, msg) }
+	if !slices.ContainsFunc(messages, hasLeft) {
+		return messages
+	}
+	renewed := slices.Clone(messages)
+	for i, msg := range messages {
+		if hasLeft(msg) {
+			renewed[i] = msg.CopyWithContext()
+			renewed[i].UUID, renewed[i].Metadata[idKey] = NewID()
+		}
+	}
+	return renewed
 }
