@@ -19,8 +19,8 @@ import (
 // WithEventIDs returns a publisher that gives each message an event_id and passes it to publisher, which writes to the outbox. Use
 // it if your messages share a UUID or have none, as Watermill allows. Without it, the UUID is the event_id and must be unique.
 //
-// A message without an event_id gets a new UUIDv7 as its event_id. In a handler, it gets a stable id instead, like a
-// message of event.New. A message that has an event_id keeps it, with one exception for copied metadata.
+// A message without an event_id gets a new UUIDv7 as its event_id. In a handler, it gets a stable id instead: see
+// middleware.Dedup. A message that has an event_id keeps it, with one exception for copied metadata.
 //
 // A handler may copy the incoming metadata into new messages, for example to split an event. WithEventIDs replaces the copied event_id
 // if the handler runs in Millrace's transaction and gives its context to the new messages. In any other handler, delete event_id from

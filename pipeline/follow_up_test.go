@@ -25,7 +25,7 @@ func TestAfterPublishAFollowUpHasItsStoredID(t *testing.T) {
 	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
 	s := newSenderOn(t, testkit.Open(t, "pgx", dsn), pipeline.Config{Broker: pipeline.Postgres})
-	_, err := middleware.Dedup{DB: s.db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := middleware.Dedup{DB: s.db, Consumer: "billing", DeriveEventIDs: true}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		ctx := msg.Context()
 		tx, _ := event.TxFromContext(ctx)
 		native, err := pgxtx.FromContext(ctx)
@@ -79,11 +79,26 @@ func TestHandleNeedsNoSettingForTheDatabasesLevelAndTheTenant(t *testing.T) {
 	require.Equal(t, "acme serializable", s.column("concat(tenant, ' ', encode(payload, 'escape'))")[1])
 }
 
+func TestUnderNewAnIDThatAHandlerHasReadBeforePublishNamesItsEvent(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	require.NoError(t, s.HandleWithEvents("billing", "orders", "invoices", func(msg *message.Message) ([]*message.Message, error) {
+		published, returned := event.New("invoice.made", nil), event.New("invoice.sent", nil)
+		published.Payload, returned.Payload = []byte(published.UUID), []byte(returned.UUID)
+		published.SetContext(msg.Context())
+		return []*message.Message{returned}, s.Outbox().Publish("invoices", published)
+	}))
+	s.publish("orders", plain(t.Context(), "order"))
+	testkit.Run(t, s)
+	testkit.Eventually(t, func() bool { return len(s.column("topic")) == 3 }, patience, 20*time.Millisecond)
+	require.Equal(testkit.Promise(t), s.payloads()[1:], s.column("event_id")[1:])
+}
+
 func TestAPublishedFollowUpCanBeCopiedIntoAnIndependentTransaction(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	events := idle(t, db, pipeline.Config{Broker: pipeline.Postgres}).Outbox()
-	_, err := middleware.Dedup{DB: db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := middleware.Dedup{DB: db, Consumer: "billing", DeriveEventIDs: true}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		followUp := event.New("invoice.made", nil)
 		followUp.SetContext(msg.Context())
 		require.NoError(t, events.Publish("invoices", followUp))
@@ -103,7 +118,7 @@ func TestAPublishedFollowUpCanBeCopiedIntoAnIndependentTransaction(t *testing.T)
 func TestAPublishedFollowUpStaysOneEventAndCanBeCopiedForAnAudit(t *testing.T) {
 	t.Parallel()
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
-	_, err := middleware.Dedup{DB: s.db, Consumer: "billing"}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := middleware.Dedup{DB: s.db, Consumer: "billing", DeriveEventIDs: true}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		followUp := event.New("invoice.made", nil)
 		followUp.SetContext(msg.Context())
 		s.publish("invoices", followUp)
