@@ -92,8 +92,8 @@ func TestARepeatAfterAnUnknownOutcomeIsTheSameEvent(t *testing.T) {
 			testkit.Exec(t, s.db, "delete from closed")
 
 			require.NoError(t, publisher.Publish("refunds", payment()))
-			require.NoError(t, publisher.Publish("payments", payment("customer", "another")))
-			require.Len(testkit.Promise(t), s.payloads(), n+2, "another topic or other metadata make another event")
+			require.NoError(t, s.Publisher().Publish("payments", payment(event.PartitionKeyKey, "another")))
+			require.Len(testkit.Promise(t), s.payloads(), n+2, "another topic or another key makes another event")
 
 			c.messages[0].Metadata[event.TraceparentKey] = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 			require.NoError(t, publisher.Publish("payments", c.messages...))
@@ -102,6 +102,16 @@ func TestARepeatAfterAnUnknownOutcomeIsTheSameEvent(t *testing.T) {
 			require.Len(testkit.Promise(t), s.payloads(), 2*n+2, "after a success, each Publish is a new event again")
 		})
 	}
+}
+
+func TestAMessageIsNoRepeatAfterAnotherOneWithItsUUIDAndKey(t *testing.T) {
+	t.Parallel()
+	s := newDeafSender(t, "door is open")
+	require.ErrorIs(t, s.Publisher().Publish("doors", plain(t.Context(), "door is open")), outbox.ErrOutcomeUnknown)
+	testkit.Exec(t, s.db, "delete from closed")
+	s.publish("doors", plain(t.Context(), "door is shut"))
+	s.publish("doors", plain(t.Context(), "door is open"))
+	require.Equal(testkit.Promise(t), []string{"door is open", "door is shut", "door is open"}, s.payloads())
 }
 
 func TestARepeatWritesTheEventsThatHadNotCommitted(t *testing.T) {

@@ -21,26 +21,32 @@ const doubtLifetime = time.Hour
 // doubts has the ids of the events that may have committed. It is safe for concurrent use.
 type doubts struct {
 	mu sync.Mutex
-	of map[string][]*doubt // by fingerprint; equal messages are separate events, so each has its own doubt
+	of map[string][]*doubt // by subject; equal messages are separate events, so each has its own doubt
 }
 
 type doubt struct {
-	id     string
-	expiry *time.Timer
+	id, fingerprint string
+	expiry          *time.Timer
 }
 
 // take returns the id of each message that is a repeat, and "" for the others. It forgets these ids, so that each serves one repeat.
+//
+// Any other message ends the doubts about its subject, because its caller has moved on. In "open", "closed", "open", the third message
+// is no repeat of the first.
 func (d *doubts) take(topic string, messages []*message.Message) []string {
 	ids := make([]string, len(messages))
 	if d.isEmpty() {
 		return ids
 	}
 	for i, msg := range messages {
-		key := fingerprint(topic, msg)
+		key, wanted := subjectOf(topic, msg), fingerprint(msg)
 		d.mu.Lock()
-		if waiting := d.of[key]; len(waiting) > 0 {
-			ids[i] = waiting[0].id
-			d.forget(key, waiting[0])
+		waiting := slices.Clone(d.of[key])
+		if n := slices.IndexFunc(waiting, func(w *doubt) bool { return w.fingerprint == wanted }); n >= 0 {
+			ids[i], waiting = waiting[n].id, waiting[n:n+1]
+		}
+		for _, ended := range waiting {
+			d.forget(key, ended)
 		}
 		d.mu.Unlock()
 	}
@@ -55,7 +61,7 @@ func (d *doubts) isEmpty() bool {
 
 // keep remembers the id of a message for its repeat.
 func (d *doubts) keep(topic string, msg *message.Message, id string) {
-	key, kept := fingerprint(topic, msg), &doubt{id: id}
+	key, kept := subjectOf(topic, msg), &doubt{id: id, fingerprint: fingerprint(msg)}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.of == nil {
@@ -77,10 +83,15 @@ func (d *doubts) forget(key string, gone *doubt) {
 	}
 }
 
+// subjectOf is equal for messages that differ only in what they say. They share a UUID if it is empty, or is the id of an order.
+func subjectOf(topic string, msg *message.Message) string {
+	return header.Digest(topic, msg.UUID, msg.Metadata[event.PartitionKeyKey], msg.Metadata[event.AggregateIDKey])
+}
+
 // fingerprint is equal for a message and its repeat. A pointer would not do, because decorators copy messages, and neither would the UUID,
 // which different messages may share. A tracing decorator gives each call another trace context.
-func fingerprint(topic string, msg *message.Message) string {
-	parts := []string{topic, msg.UUID, string(msg.Payload)}
+func fingerprint(msg *message.Message) string {
+	parts := []string{string(msg.Payload)}
 	for _, key := range slices.Sorted(maps.Keys(msg.Metadata)) {
 		if key != event.TraceparentKey && key != event.TracestateKey {
 			parts = append(parts, key, msg.Metadata[key])
