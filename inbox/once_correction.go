@@ -9,7 +9,8 @@ import (
 	_ "embed"
 	"errors"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/lib/pq"
+
 	"github.com/millrace-go/millrace/internal/consumer/unapplied"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
@@ -28,30 +29,40 @@ func (e *Event) isCorrection() bool {
 	return ok
 }
 
-// replaceOriginal closes the original of a correction, so that neither a retry, a replay nor a late delivery handles it any more. It
-// returns true instead if the correction is needless, because the original or another correction of it has taken effect.
-func (t *soleTx) replaceOriginal() (needless bool, err error) {
-	s, e := t.store, t.event
-	c, ok := header.CorrectionOf(e.Headers)
-	if !ok {
-		return false, nil
+// replaceOriginals closes the originals of a correction, so that neither a retry, a replay nor a late delivery handles them any more.
+// It returns true if the correction is needless, because an original or another correction of one has taken effect.
+func (t *soleTx) replaceOriginals() (needless bool, err error) {
+	c, _ := header.CorrectionOf(t.event.Headers)
+	var between []string
+	for _, original := range c.Originals {
+		needless, err := t.replaceOriginal(original, c.ID, between)
+		switch {
+		case err != nil:
+			return false, err
+		case needless:
+			return true, unapplied.Note(t.ctx, t.tx, t.store.schema, t.event.Consumer, t.event.Headers)
+		}
+		between = append(between, original.EventID)
 	}
-	originalID := e.Headers[event.CorrectsIDKey]
+	return false, nil
+}
+
+// replaceOriginal closes one original for the correction with this id. The corrections between the two are known to have had no effect.
+func (t *soleTx) replaceOriginal(o header.Original, id string, between []string) (needless bool, err error) {
+	s, e := t.store, t.event
 	// The original may still be on its way, for example in another partition.
-	if mayArrive := c.Row == originalID && c.Topic == e.Delivery.Topic; mayArrive {
-		if _, err := t.tx.ExecContext(t.ctx, s.query(originalReserveSQL), e.Consumer, originalID, c.Topic, c.PayloadHash); err != nil {
+	if mayArrive := o.Row == o.EventID && o.Topic == e.Delivery.Topic; mayArrive {
+		if _, err := t.tx.ExecContext(t.ctx, s.query(originalReserveSQL), e.Consumer, o.EventID, o.Topic, o.PayloadHash); err != nil {
 			return false, err
 		}
 	}
-	blocked := recordKey{consumer: e.Consumer, topic: c.Topic}
-	err = t.tx.QueryRowContext(t.ctx, s.query(originalReplaceSQL), e.Consumer, c.Row, originalID, c.Topic, c.PayloadHash, c.ID).Scan(&needless, &blocked.hash)
-	switch {
+	blocked := recordKey{consumer: e.Consumer, topic: o.Topic}
+	row := t.tx.QueryRowContext(t.ctx, s.query(originalReplaceSQL), e.Consumer, o.Row, o.EventID, o.Topic, o.PayloadHash, id, pq.StringArray(between))
+	switch err := row.Scan(&needless, &blocked.hash); {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil
-	case err != nil:
-		return false, err
-	case needless:
-		return true, unapplied.Note(t.ctx, t.tx, s.schema, e.Consumer, e.Headers)
+	case err != nil, needless:
+		return needless, err
 	}
 	return false, s.release(t.ctx, t.tx, blocked)
 }

@@ -70,6 +70,36 @@ func TestAnEventAndItsCorrectionsTakeEffectOnceTogether(t *testing.T) {
 	skips(t, store, paid("late"))
 }
 
+func TestTheCorrectionOfACorrectionReplacesTheFirstEventToo(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	correctTwice := func(id string) (first, second inbox.Event) {
+		first = correctionOf(t, store, db, paid(id), id+"-1")
+		return first, correctionOf(t, store, db, first, id+"-2")
+	}
+
+	first, second := correctTwice("dead")
+	bury(t, store, paid("dead"))
+	bury(t, store, first)
+	handle(t, store, second)
+	states(t, store, map[string]string{"dead": "superseded", "dead-1": "superseded"})
+
+	first, second = correctTwice("replayed")
+	bury(t, store, first)
+	handle(t, store, paid("replayed"))
+	skips(t, store, second)
+
+	first, second = correctTwice("late")
+	handle(t, store, second)
+	skips(t, store, paid("late"))
+	skips(t, store, first)
+
+	first, second = correctTwice("unrouted")
+	handle(t, store, first)
+	testkit.Exec(t, db, "update millrace.inbox set skip = 'open' where consumer = 'projection' and event_id = 'unrouted-1'")
+	handle(t, store, second)
+}
+
 func TestACorrectionThatFailsLeavesItsOriginalOpen(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)

@@ -147,7 +147,9 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 		return Corrected{}, err
 	}
 	corrected.InboxOnly = corrected.Topic == original.Topic && !isOwnTopic
-	link, err := json.Marshal(header.Correction{ID: c.NewID, Row: c.EventID, Topic: original.Topic, PayloadHash: payloadHash})
+	replaced := []header.Original{{EventID: original.ownID(), Row: c.EventID, Topic: original.Topic, PayloadHash: payloadHash}}
+	earlier, _ := header.CorrectionOf(original.Headers) // empty unless the original is a correction too
+	link, err := json.Marshal(header.Correction{ID: c.NewID, Originals: append(replaced, earlier.Originals...)})
 	if err != nil {
 		return Corrected{}, err
 	}

@@ -2,6 +2,7 @@ package header
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -10,14 +11,23 @@ import (
 // handler may copy it into its follow-ups, and a producer may set it.
 const CorrectionKey = "millrace_correction"
 
-// Correction tells consumers which of their inbox rows is the original of an operator's correction.
+// Correction tells consumers which of their inbox rows an operator's correction replaces.
 type Correction struct {
 	ID string `json:"id"` // the correction's own event_id; a message with another id has only inherited the header
+	// Originals begins with the corrected event. If that is a correction too, its Originals follow.
+	Originals []Original `json:"originals"`
+}
 
-	// These describe the row that the operator has corrected. Its id alone is not enough, because two events can share one.
+// Original describes the inbox row that an operator has corrected. An id alone is not enough, because two events can share one.
+type Original struct {
+	EventID     string `json:"event_id"`
 	Row         string `json:"row"`
 	Topic       string `json:"topic"`
 	PayloadHash []byte `json:"sha256"`
+}
+
+func (o Original) isInvalid() bool {
+	return event.ValidateID(o.EventID) != nil || event.ValidateID(o.Row) != nil || event.ValidateTopic(o.Topic) != nil || len(o.PayloadHash) == 0
 }
 
 // CorrectionOf returns the Correction of a message with this metadata, and false if the message is no correction.
@@ -27,7 +37,9 @@ func CorrectionOf(metadata map[string]string) (Correction, bool) {
 		return Correction{}, false
 	}
 	var c Correction
-	decoded := json.Unmarshal([]byte(text), &c) == nil
-	isValid := decoded && event.ValidateID(c.Row) == nil && event.ValidateID(metadata[event.CorrectsIDKey]) == nil && len(c.PayloadHash) > 0
-	return c, isValid && c.ID == metadata[event.IDKey] && event.ValidateID(c.ID) == nil && event.ValidateTopic(c.Topic) == nil
+	isOwn := json.Unmarshal([]byte(text), &c) == nil && c.ID == metadata[event.IDKey] && event.ValidateID(c.ID) == nil
+	if !isOwn || len(c.Originals) == 0 || slices.ContainsFunc(c.Originals, Original.isInvalid) {
+		return Correction{}, false
+	}
+	return c, true
 }
