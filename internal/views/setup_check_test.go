@@ -102,16 +102,23 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	require.NoError(t, err)
 	dispensable := []string{
 		"read_recent", "handled_again", "stuck_events", "relay_cluster", "quick_topic_check", "decoded_in_a_pause", "presence",
+		"outbox_kafka", "unapplied_versions",
 	}
+	uses := setup.Uses{Relay: true, Consumer: true}
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
 		_, name, _ := strings.Cut(strings.TrimSuffix(all[pending].Name, ".sql"), "_")
 		if !slices.Contains(dispensable, name) && !strings.HasSuffix(name, "rights") {
 			break
 		}
-		require.NoError(t, fault(t, db, setup.Uses{Relay: true, Consumer: true}))
+		if name == "outbox_kafka" { // only a relay that sends to Kafka needs it
+			require.ErrorIs(t, fault(t, db, uses), setup.ErrOutdated)
+			uses.Log = true
+		}
+		require.NoError(t, fault(t, db, uses), name)
+		require.NoError(t, fault(t, db, setup.Uses{Consumer: true}), name)
 	}
-	require.ErrorIs(t, fault(t, db, setup.Uses{Relay: true}), setup.ErrOutdated)
+	require.ErrorIs(t, fault(t, db, uses), setup.ErrOutdated)
 }
 
 func TestMissingObjectsAreSeenWithoutAVersion(t *testing.T) {
