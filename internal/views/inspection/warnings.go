@@ -73,10 +73,30 @@ func CorrectionWarnings(ctx context.Context, db *sql.DB, schema string, store *i
 			warnings = append(warnings, "This event was corrected for "+name+". In each consumer, only the first correction that succeeds takes effect.")
 		}
 	}
+	if !c.InboxOnly {
+		poisoned, err := warnOfPoisoned(ctx, db, schema, ref.EventID)
+		if err != nil {
+			return nil, err
+		}
+		warnings = append(warnings, poisoned...)
+	}
 	made, err := calls.OfEvent(ctx, db, schema, "", ref.EventID)
 	for _, call := range made {
 		if !unaffected[call.Consumer] {
 			warnings = append(warnings, call.CorrectionWarning())
+		}
+	}
+	return warnings, err
+}
+
+// warnOfPoisoned names each poison message of a corrected event. Its inbox row says done, because PoisonQueue acks.
+func warnOfPoisoned(ctx context.Context, db *sql.DB, schema, eventID string) (warnings []string, err error) {
+	history := History{EventID: eventID}
+	err = history.readAllPoisonCopies(ctx, db, schema)
+	for _, step := range history.Steps {
+		if detail, ok := step.Detail.(map[string]any); ok && step.What == "poisoned" {
+			warnings = append(warnings, fmt.Sprintf("A PoisonQueue has taken the original from handler %q, which therefore skips the correction. "+
+				"Repair its message in %s.", detail["handler"], step.Topic))
 		}
 	}
 	return warnings, err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -18,7 +19,10 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	bury(t, db, "mail", "e-1")
 	require.Empty(t, do(0, "dlq", "correct", "e-1", "--consumer", "billing", "--tombstone", "--reason", "r").stderr)
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('audit', 'e-1', 'done', 'orders', '')`)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata)
+		values ($1::text, 'poison', '{"millrace_poisoned_id": "e-1", "topic_poisoned": "orders", "handler_poisoned": "log"}')`, header.CopyPrefix("e-1")+"0")
 	said := do(0, "dlq", "correct", "e-1", "--tombstone", "--dry-run").stderr
+	require.Contains(t, said, `A PoisonQueue has taken the original from handler "log"`)
 	require.Contains(t, said, "was corrected for billing")
 	require.Contains(t, said, "audit has handled the original")
 }
