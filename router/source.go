@@ -76,11 +76,14 @@ func (c *consumer) newTopicPermit(subscriber message.Subscriber) *transport.Topi
 }
 
 // sharedWorkers lets a topic's parked events borrow idle workers.
-func (c *consumer) sharedWorkers(topic string) *transport.Workers {
+func (c *consumer) sharedWorkers(topic string, subscriber message.Subscriber) *transport.Workers {
 	if c.permits != nil { // parked events may use the consumer's whole Parallelism already
 		return nil
 	}
-	return &transport.Workers{Batch: c.config.Batch, Waits: c.routes[topic].HasCalls() || c.calls.Rate != nil}
+	_, scripted := subscriber.(transport.Scripted)
+	return &transport.Workers{
+		Batch: c.config.Batch, Waits: c.routes[topic].HasCalls() || c.calls.Rate != nil, Foreign: !scripted && !transport.HasKeyQueues(subscriber),
+	}
 }
 
 func (c *consumer) takesSlices(topic string) bool {

@@ -28,8 +28,13 @@ type Workers struct {
 	Batch int
 	// Waits says that the workers mostly hold no connection, because they wait for a call or for the rate limit.
 	Waits bool
+	// Foreign says that the subscriber is another library's. It names no number of workers, so only Observe shows that it has several.
+	Foreign bool
 
 	busy atomic.Pointer[chan struct{}] // an element for each worker that delivers or is lent
+
+	observed atomic.Int32 // the new events of a foreign subscriber that are being tried
+	several  atomic.Bool  // observed has been above 1
 }
 
 // Open says how many workers the broker's subscription has. Call it once, before Take.
@@ -60,8 +65,22 @@ func (w *Workers) Give() {
 	}
 }
 
-// IsSingle reports whether the broker's subscription has only one worker.
+// Observe notes that the attempts of a new event begin. Call end before the event is acked or nacked.
+func (w *Workers) Observe() (end func()) {
+	if w == nil || !w.Foreign {
+		return func() {}
+	}
+	if w.observed.Add(1) > 1 {
+		w.several.Store(true)
+	}
+	return func() { w.observed.Add(-1) }
+}
+
+// IsSingle reports whether the broker's subscription has only one worker. A foreign one has, until it delivers two events at once.
 func (w *Workers) IsSingle() bool {
+	if w != nil && w.Foreign {
+		return !w.several.Load()
+	}
 	return w != nil && w.busy.Load() != nil && cap(*w.busy.Load()) == 1
 }
 
