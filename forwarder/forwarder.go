@@ -156,6 +156,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because it works only with a Watermill publisher: remove it"), nil)
 	}
 	schema := cmp.Or(config.Outbox.Schema, outbox.DefaultSchema)
+	sender.wrapped = &wrappedKafka{db: db, schema: schema}
 	if own, ok := publisher.(transport.Clustered); ok {
 		sender.destination = &kafkaDestination{kafka: transport.KafkaOf(own), db: db, schema: schema, logger: logger, deciding: make(chan struct{}, 1)}
 		transport.SetKafka(subscriber, sender.destination.kafka, sender.destination.admit)

@@ -153,11 +153,3 @@ func (d *kafkaDestination) decide(ctx context.Context, topic string) error {
 	}
 	return destination.StorePartitioner(ctx, d.db, d.schema, cmp.Or(found, assumed), false)
 }
-
-// placing returns a context that carries the outbox's partitioner. Call it after prepare. A nil destination returns ctx.
-func (d *kafkaDestination) placing(ctx context.Context) context.Context {
-	if d == nil {
-		return ctx
-	}
-	return transport.WithPartitioner(ctx, d.row.Load().Partitioner)
-}

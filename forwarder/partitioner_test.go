@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -39,7 +40,7 @@ func writeKeys(t *testing.T, db *sql.DB, topic string) {
 		select gen_random_uuid(), $1, n, '{"event_version": "1"}' from generate_series(1, $2::int) n`, topic, placedKeys)
 }
 
-func relayOnce(t *testing.T, db *sql.DB, publisher *kafka.Publisher) (int, error) {
+func relayOnce(t *testing.T, db *sql.DB, publisher message.Publisher) (int, error) {
 	t.Helper()
 	f, err := forwarder.NewForwarder(db, publisher, forwarder.Config{}, nil)
 	require.NoError(t, err)
@@ -108,6 +109,40 @@ func TestARelayWithoutTheSettingFollowsTheOneThatHadIt(t *testing.T) {
 		publishKeys(t, topic, given)
 		requireKeysStayed(t, topic, 3)
 	}
+}
+
+func TestNoKeyMovesIfAWrapperAroundThePublisherComesOrGoes(t *testing.T) {
+	t.Parallel()
+	type wrap func(*kafka.Publisher) message.Publisher
+	bare := func(p *kafka.Publisher) message.Publisher { return p }
+	publisher := func(p *kafka.Publisher) message.Publisher { return struct{ message.Publisher }{p} }
+	producer := func(p *kafka.Publisher) message.Publisher { return struct{ forwarder.Producer }{p} }
+	for name, wraps := range map[string][]wrap{
+		"a Publisher comes": {bare, publisher}, "a Publisher goes": {publisher, bare},
+		"a Producer comes": {bare, producer}, "a Producer goes": {producer, bare},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+			for _, wrap := range wraps {
+				writeKeys(t, db, topic)
+				_, err := relayOnce(t, db, wrap(toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{})))
+				require.NoError(t, err)
+			}
+			requireKeysStayed(t, topic, 2)
+		})
+	}
+}
+
+func TestAWrappedPublisherSendsNothingWhileTheOutboxsPartitionerIsUnknown(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
+	testkit.Exec(t, db, "alter table millrace.outbox_kafka rename to hidden")
+	writeKeys(t, db, topic)
+	sent, _ := relayOnce(t, db, struct{ forwarder.Producer }{toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{})})
+	require.Zero(t, sent)
+	require.Contains(t, testkit.Scan[string](t, db, "select min(last_error) from millrace.outbox_lane"), "migrate up")
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_parked"))
 }
 
 func TestARunningRelayNoticesAnotherPartitioner(t *testing.T) {

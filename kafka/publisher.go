@@ -49,7 +49,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce)}
 	_, own := config.Marshaler.(Marshaler)
 	p.producer, err = producer.New(producer.Config{
-		Connect: p.connect, Record: p.record, OtherKeys: !own, Partition: p.partition, Compressor: compressor,
+		Connect: p.connect, Record: p.record, OtherKeys: !own, FollowsOutbox: config.Partitioner == "", Partition: p.partition, Compressor: compressor,
 		ClientID: config.Connection.ClientID, MaxMessageBytes: config.MaxMessageBytes, MaxRequestBytes: config.MaxRequestBytes,
 		ChunkSize: config.ChunkSize, DeliveryTimeout: config.DeliveryTimeout, CloseTimeout: config.CloseTimeout,
 		MetadataMaxAge: config.MetadataMaxAge, AllowAutoTopicCreation: config.AllowAutoTopicCreation, CheckPartitions: config.CheckPartitions,

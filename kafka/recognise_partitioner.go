@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -18,6 +19,10 @@ func (p *Publisher) recognise(ctx context.Context, sent []transport.Placed, topi
 	var unread error
 	counts := map[string]int32{}
 	for _, s := range sent {
+		if s.Partition < 0 { // sent by another publisher, or through a wrapper, so only the topic's records show where it has gone
+			topics = append(topics, s.Topic)
+			continue
+		}
 		if _, asked := counts[s.Topic]; !asked && s.Partitions == 0 {
 			n, err := p.Partitions(transport.OnlyLook(ctx), s.Topic)
 			if err != nil && !errors.Is(err, ErrUnknownTopic) && !errors.Is(err, ErrTopicDenied) {
@@ -30,7 +35,7 @@ func (p *Publisher) recognise(ctx context.Context, sent []transport.Placed, topi
 	if found := receipts.best(); found != "" {
 		return string(found), nil
 	}
-	for _, topic := range topics {
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
 		switch _, err := readNewest(ctx, p.config.Connection, topic, nil, records.add); {
 		case errors.Is(err, ErrTopicDenied):
 			unread = fmt.Errorf("topic %q: %w", topic, err)

@@ -37,7 +37,8 @@ type Kafka struct {
 	Recognise func(ctx context.Context, sent []Placed, topics []string) (string, error)
 }
 
-// Placed says where a sent event has gone. Partitions is 0 if the topic's number is unknown.
+// Placed says where a sent event has gone. Partition is -1 if its publisher has not reported that. Partitions is 0 if the topic's number
+// is unknown.
 type Placed struct {
 	Topic, Key            string
 	Partition, Partitions int32

@@ -28,6 +28,8 @@ type Config struct {
 	Record func(topic string, msg *message.Message) (*kgo.Record, error)
 	// OtherKeys says that a user's Marshaler chooses the keys. The key that Record returns with an error may then be wrong.
 	OtherKeys bool
+	// FollowsOutbox says that Partition needs the outbox's partitioner in the record's context: see transport.Follow.
+	FollowsOutbox bool
 	// Partition chooses one of n partitions.
 	Partition  func(r *kgo.Record, eventID string, n int) int32
 	Compressor kgo.Compressor
@@ -190,6 +192,7 @@ func (p *Producer) items(
 	now := time.Now()
 	limit := min(p.config.MaxMessageBytes, p.config.MaxRequestBytes-p.config.overhead(topic))
 	items := make([]item, len(messages))
+	var unplaced error // why the outbox's partitioner is unknown
 	for i, msg := range messages {
 		if msg == nil {
 			items[i] = item{index: i, series: s, record: &kgo.Record{Context: contextOf(msg)}, unkeyed: true, err: errNilMessage, onResult: onResult}
@@ -206,6 +209,12 @@ func (p *Producer) items(
 		}
 		it.byClock = it.record.Timestamp.Sub(now).Abs() < time.Minute // a Marshaler may read the clock itself
 		it.record.Context = contextOf(msg)
+		if p.config.FollowsOutbox && unplaced == nil {
+			it.record.Context, unplaced = transport.Follow(it.record.Context)
+		}
+		if unplaced != nil {
+			it.err, it.unkeyed = unplaced, true
+		}
 		it.lease = transport.LeaseOf(it.record.Context)
 		it.body = bodySize(it.record)
 		it.size = recordSize(it.body)

@@ -1,0 +1,45 @@
+package forwarder
+
+import (
+	"context"
+	"database/sql"
+	"sync"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/database/destination"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// followTime is how long wrappedKafka uses one reading of the row. Other relays notice a change as late.
+const followTime = 3 * time.Second
+
+// wrappedKafka lets a kafka.Publisher inside a user's wrapper follow the outbox's partitioner. It stores nothing and compares no
+// clusters, because a wrapper can have several publishers. It is safe for concurrent use.
+type wrappedKafka struct {
+	db     *sql.DB
+	schema string
+
+	mu   sync.Mutex
+	row  destination.Row
+	read time.Time
+}
+
+// follow returns a context that carries the outbox's partitioner, unless that is only assumed. After an error, it returns ctx.
+func (w *wrappedKafka) follow(ctx context.Context) (context.Context, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.read) > followTime {
+		limited, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
+		defer cancel()
+		row, err := destination.Read(limited, w.db, w.schema)
+		if err != nil {
+			return ctx, err
+		}
+		w.row, w.read = row, time.Now()
+	}
+	if w.row.Assumed {
+		return ctx, nil
+	}
+	return transport.WithPartitioner(ctx, w.row.Partitioner), nil
+}
