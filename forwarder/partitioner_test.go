@@ -139,9 +139,9 @@ func TestAWrappedPublisherSendsNothingWhileTheOutboxsPartitionerIsUnknown(t *tes
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
 	testkit.Exec(t, db, "alter table millrace.outbox_kafka rename to hidden")
 	writeKeys(t, db, topic)
-	sent, _ := relayOnce(t, db, struct{ forwarder.Producer }{toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{})})
+	sent, err := relayOnce(t, db, struct{ forwarder.Producer }{toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{})})
 	require.Zero(t, sent)
-	require.Contains(t, testkit.Scan[string](t, db, "select min(last_error) from millrace.outbox_lane"), "migrate up")
+	require.ErrorContains(t, err, "migrate up")
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_parked"))
 }
 
