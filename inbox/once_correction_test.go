@@ -47,7 +47,9 @@ func skips(t *testing.T, store *inbox.Store, e inbox.Event) {
 func TestAnEventAndItsCorrectionsTakeEffectOnceTogether(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	correct := func(original inbox.Event, newID string) inbox.Event { return correctionOf(t, store, db, original, newID) }
+	correct := func(original inbox.Event, newID string) inbox.Event {
+		return correctionOf(t, store, db, original, newID)
+	}
 
 	handle(t, store, paid("handled"))
 	first := correct(paid("handled"), "handled-1")
