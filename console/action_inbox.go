@@ -245,6 +245,9 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 			return err
 		}
 	}
+	if original.CorrectedBy != "" {
+		return fmt.Errorf("The event has already been corrected, by event %s.", original.CorrectedBy)
+	}
 	if !ch.answered() {
 		ch.Rows = []previewRow{{"It failed with", original.LastError}}
 		return c.warnOfCorrection(ctx, ch, ref, inbox.Corrected{InboxOnly: history.Written == nil})

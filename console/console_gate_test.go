@@ -184,10 +184,10 @@ func (s *site) counted(path string) string {
 func TestEveryRouteHasARule(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 20)
-	reads := append(strings.Fields("failures replay event search outbox consumers reconciliation retention jobs audit console.css console.js icon.svg"), "")
+	reads := append(strings.Fields("failures replay event outbox consumers reconciliation retention jobs audit console.css console.js history.js icon.svg"), "")
 	changes := strings.Fields(`dlq-set-aside dlq-replay dlq-retry dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
 		outbox-retry outbox-skip outbox-discard reconcile-repair reconcile-explain job-stop job-cancel consumer-pause consumer-resume timers-cancel calls-record`)
-	require.ElementsMatch(t, slices.Concat(reads, changes, []string{"payloads"}), console.Routes(s.handler), "decide here who may use each route")
+	require.ElementsMatch(t, slices.Concat(reads, changes, []string{"payloads", "search"}), console.Routes(s.handler), "decide here who may use each route")
 	const form = "confirm=2&reason=why&to=bob&name=orders"
 	for _, name := range console.Routes(s.handler) {
 		for _, role := range []console.Role{"", "admin"} {
@@ -210,6 +210,13 @@ func TestEveryRouteHasARule(t *testing.T) {
 		require.Contains(t, []int{http.StatusOK, http.StatusConflict}, s.send(console.Operator, name+"?"+form, "").Code, name)
 	}
 	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
+
+	// A posted search has the rights of its link, also behind a proxy that changes the Host header.
+	require.Contains(t, s.send(console.Viewer, "search", "q=00000007", "Origin", "http://proxy.example").Body.String(), "e00000007")
+	require.NotContains(t, s.send(console.Viewer, "search", "q=key-7").Body.String(), "e00000007")
+	for _, filter := range []string{"key=key-7", "q=7&tenant=acme"} {
+		require.Equal(t, http.StatusForbidden, s.send(console.Viewer, "search", filter).Code, filter)
+	}
 
 	s.serve(s.db, console.Config{FrameAncestors: []string{"https://admin.example"}})
 	require.Contains(t, s.send(console.Viewer, "audit", "").Header().Get("Content-Security-Policy"), "frame-ancestors https://admin.example")

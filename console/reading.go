@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/reading"
 )
 
@@ -97,9 +98,13 @@ func (c *cache) expire(prefix string) {
 }
 
 // reader runs the console's own statements.
-type reader struct{ *reading.Reader }
+type reader struct {
+	*reading.Reader
+
+	only inspection.Headers // the tenant, key and type to which it keeps each search
+}
 
 // read calls f with a reader and returns the reader's first error.
 func (c *console) read(ctx context.Context, f func(*reader)) error {
-	return reading.Run(ctx, c.db, c.config.Schema, files, func(r *reading.Reader) { f(&reader{r}) })
+	return reading.Run(ctx, c.db, c.config.Schema, files, func(r *reading.Reader) { f(&reader{Reader: r}) })
 }

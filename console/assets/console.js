@@ -112,7 +112,7 @@ if ("live" in main.dataset) {
   const address = new URL(location.href);
   if (address.searchParams.has("done")) {
     address.searchParams.delete("done");
-    history.replaceState(null, "", address.search || address.pathname);
+    history.replaceState(history.state, "", address.search || address.pathname);
   }
   setInterval(update, 5000);
   document.addEventListener("visibilitychange", update);
