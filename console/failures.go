@@ -140,7 +140,7 @@ type failuresPage struct {
 	OtherStates       []string
 	Parking           []verdict.Consumer // they have parked events, which a page of dead letters would hide
 	Consumers, Topics []string
-	Replays           []verdict.Replay
+	Replays           []latestReplay
 	Calls             []calls.Call
 	Stuck             stuckList
 }
@@ -154,7 +154,7 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	if err != nil {
 		return err
 	}
-	v := failuresPage{Filter: filter, Replays: f.Replays, Consumers: []string{"", filter.Consumer}, Topics: []string{"", filter.Topic}}
+	v := failuresPage{Filter: filter, Consumers: []string{"", filter.Consumer}, Topics: []string{"", filter.Topic}}
 	for _, one := range f.Consumers {
 		v.Consumers, v.Topics = append(v.Consumers, one.Name), append(v.Topics, one.Topic)
 		if filter.State == "" && one.Parked > 0 && one.Name == cmp.Or(filter.Consumer, one.Name) && one.Topic == cmp.Or(filter.Topic, one.Topic) {
@@ -171,6 +171,9 @@ func (c *console) failures(ctx context.Context, p *page) error {
 		return calls.List(ctx, c.db, c.config.Schema, calls.Filter{Consumer: filter.Consumer}, previewRows)
 	})
 	if err != nil {
+		return err
+	}
+	if v.Replays, err = c.latestReplays(ctx, f.Replays); err != nil {
 		return err
 	}
 	v.Stuck = listStuck(slices.DeleteFunc(slices.Clone(f.Stuck), func(e stuck.Event) bool {
@@ -211,32 +214,4 @@ func (c *console) otherStates(ctx context.Context, p *page, f inbox.Filter) ([]s
 
 func firstPage[T any](list []T) (first []T, more bool) {
 	return list[:min(len(list), pageRows)], len(list) > pageRows
-}
-
-type replayPage struct {
-	inbox.ReplayJob
-	Finished int
-	Events   []inbox.ReplayEvent
-	Next     string
-}
-
-func (c *console) replayPage(ctx context.Context, p *page) error {
-	after, err := p.after(0)
-	if err != nil {
-		return err
-	}
-	id := p.filter("id")
-	p.Data, err = shared(ctx, c, p, link("replay", "id", id, "after", after), briefly, func(ctx context.Context) (v replayPage, err error) {
-		if v.ReplayJob, err = c.store.ReplayJob(ctx, id); err != nil {
-			return v, err
-		}
-		v.Finished = v.Done + v.Failed + v.Skipped
-		events, err := c.store.ReplayEvents(ctx, id, after, pageRows+1)
-		var more bool
-		if v.Events, more = firstPage(events); more {
-			v.Next = link("replay", "id", id, "after", events[pageRows-1].N)
-		}
-		return v, err
-	})
-	return err
 }

@@ -20,7 +20,7 @@ import (
 
 var functions = template.FuncMap{
 	"link": link, "number": prose.Number, "rounded": prose.Rounded, "count": prose.Count, "span": prose.Span,
-	"tone": tone, "short": short, "visible": visible,
+	"outcome": outcome[int64], "tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
 	"words": words, "tick": tick, "isText": postgres.IsText, "classes": delivery.Classes,
 	"list": func(values ...string) []string { return values },

@@ -14,6 +14,23 @@ func (c *console) jobs(ctx context.Context, p *page) (err error) {
 	return err
 }
 
+// badge is a state with its style.
+type badge struct{ Text, Tone string }
+
+// outcome describes a job. "done" says only that the job has ended, so events without an effect take its place.
+func outcome[N int | int64](state string, failed, skipped N) (badges []badge) {
+	if state != "done" || failed+skipped == 0 {
+		badges = append(badges, badge{state, tone(state)})
+	}
+	if failed > 0 {
+		badges = append(badges, badge{prose.Number(failed) + " failed again", "bad"})
+	}
+	if skipped > 0 && state != "cancelled" {
+		badges = append(badges, badge{prose.Number(skipped) + " skipped", "warn"})
+	}
+	return badges
+}
+
 func (c *console) halt(do func(*job.Control, context.Context, string, inbox.By, bool) (job.Job, error), verb string) func(context.Context, *change) error {
 	return func(ctx context.Context, ch *change) error {
 		ch.Back = link("jobs")

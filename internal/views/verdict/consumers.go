@@ -28,6 +28,7 @@ type Consumer struct {
 	limited, calling bool  // it takes the tokens of a rate limit; a call of it runs within its time limit
 	elsewhere        bool  // it is away from this topic, and reads others
 	failed           int64 // in the last minute
+	newlyFailed      int64 // those of them that were no dead letters before
 	pace             pace
 	wait             progress.Wait
 	unreadSince      float64 // when the log got its first unread event, in Unix seconds; 0 on Kafka

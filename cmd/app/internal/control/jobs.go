@@ -73,7 +73,14 @@ func (c Commands) newJobsList() *cobra.Command {
 func (r jobsReport) show(t table.Writer) {
 	t.AppendHeader(table.Row{"job", "kind", "state", "events", "of", "began", "by", "reason"})
 	for _, j := range r.Jobs {
-		t.AppendRow(table.Row{j.ID, j.Kind, j.State, fmt.Sprintf("%d/%d", j.Done, j.Total), j.Subject, j.BeganAt.Format(time.RFC3339), j.Actor, j.Reason})
+		events := fmt.Sprintf("%d/%d", j.Done, j.Total)
+		if j.Failed > 0 {
+			events += fmt.Sprintf(", %d failed again", j.Failed)
+		}
+		if j.Skipped > 0 {
+			events += fmt.Sprintf(", %d skipped", j.Skipped)
+		}
+		t.AppendRow(table.Row{j.ID, j.Kind, j.State, events, j.Subject, j.BeganAt.Format(time.RFC3339), j.Actor, j.Reason})
 	}
 	if slices.ContainsFunc(r.Jobs, func(j job.Job) bool { return j.State == "running" && !j.Driven }) {
 		t.SetCaption("A replay waits for a process. Start one with: millrace run --roles replay")
