@@ -40,13 +40,11 @@ func linkWith(name string, query url.Values, pairs []any) string {
 	return strings.TrimSuffix("./"+name+"?"+query.Encode(), "?")
 }
 
-// words returns the label of a category, a kind of finding or a reason. Most names explain themselves.
+// words returns the label of a kind of finding or a reason. Most names explain themselves.
 func words(name any) string {
 	switch name := fmt.Sprint(name); name {
 	case "no_intent":
 		return "operation without event"
-	case "published_pending":
-		return "sent, not yet handled"
 	default:
 		return strings.ReplaceAll(name, "_", " ")
 	}

@@ -20,6 +20,9 @@ const day = 24 * time.Hour
 // defaultSpan is large enough that planning a statement costs little, and is deleted in about a tenth of a second.
 const defaultSpan = 8 * bucket
 
+// DefaultOutbox is the default of Config.Outbox.
+const DefaultOutbox = 14 * day
+
 // Config says how old rows have to be before they may be deleted, and how hard a Cleaner works. The zero value is ready to use.
 // Each age may be Forever.
 type Config struct {
@@ -133,7 +136,7 @@ func (c *Config) setDefaults() {
 	finite.Times(&c.RelayLease, &c.Interval, &c.Lease, &c.Patience, &c.Pause)
 	finite.Counts(&c.BatchSize)
 	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
-	c.Outbox = cmp.Or(c.Outbox, 14*day)
+	c.Outbox = cmp.Or(c.Outbox, DefaultOutbox)
 	c.Inbox = cmp.Or(c.Inbox, inbox.DefaultDedupWindow)
 	c.InboxDuplicates = cmp.Or(c.InboxDuplicates, 14*day)
 	c.Parked = cmp.Or(c.Parked, 90*day)

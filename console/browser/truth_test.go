@@ -10,6 +10,8 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
 )
 
 func TestAReplayWhoseEventsFailAgainIsNoSuccessAndNoBadDeploy(t *testing.T) {
@@ -37,4 +39,46 @@ func TestAReplayWhoseEventsFailAgainIsNoSuccessAndNoBadDeploy(t *testing.T) {
 	s.open("/operator/")
 	s.see(".verdict h2", "^11 dead letters")
 	require.False(t, s.page.MustHas("[href*=consumer-pause]"))
+}
+
+func TestReconciliationAndRetentionExplainTheirFigures(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.place("1", "EUR")
+	s.place("2", "Euro")
+	s.place("3", "gone")
+	s.await(3, "millrace.inbox where state in ('done', 'dead', 'parked')")
+	s.await(4, "millrace.outbox_status where sent_at is not null") // with the copy of the dead letter
+	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	s.open("/operator/reconciliation")
+	for _, label := range []string{"Handled", "Sent, not yet handled", "Dead letters", ".*copies of dead letters"} {
+		s.see(".figures div", "^"+label+`\s+1$`)
+	}
+	s.see("p", "Balanced means")
+	require.NotContains(t, s.page.MustElement("main").MustText(), "Watermark")
+	s.open("/operator/retention")
+	s.see("#ages", "14 days for events")
+	require.False(t, s.page.MustHas("#why"))
+}
+
+func TestALateRetentionSaysWhy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	<-s.pipeline.Running()
+	s.exec(`insert into millrace.outbox (event_id, topic, payload, created_at)
+		select 'e-' || n, $1, '{"currency": "EUR"}', now() - interval '1 day' * case when n <= 2000 then 20 else 1 end from generate_series(1, 2010) n`, s.topic)
+	s.await(2010, "millrace.outbox_status where sent_at is not null")
+	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	s.open("/operator/")
+	s.see("main", "Events are 6 days past their age")
+	s.press("main [href$=retention]")
+	s.see(".notice", "Retention is 6 days behind")
+	s.see("#why", "No cleaner has finished a pass")
+	s.see("tr", `Not old enough\s+at least`)
 }

@@ -127,6 +127,9 @@ func (s *Source) readUpkeep(ctx context.Context, f *Facts) (err error) {
 	return err
 }
 
+// Upkeep returns the concern of a reconciliation or a retention that is behind, for the pages to which it links.
+func (f Flow) Upkeep() []Concern { return f.facts.judgeUpkeep().Concerns }
+
 func (f *Facts) judgeUpkeep() Result {
 	pace := f.upkeep
 	rates := fmt.Sprintf("events a second: %.1f written, %.1f proven, %.1f deleted", pace.Written, pace.Proven, pace.Deleted)
@@ -138,13 +141,13 @@ func (f *Facts) judgeUpkeep() Result {
 	case pace.Unproven > upkeepLate && pace.Proven <= slow:
 		c.Title = "Reconciliation is " + prose.Span(pace.Unproven) + " behind"
 		c.Detail = fmt.Sprintf("An event has waited %s for a reconciliation, so the tables grow. Turn on Upkeep in a service or use: "+
-			"millrace run --roles reconcile,retention. If one of them runs, read its log", pace.Unproven.Round(time.Second))
+			"millrace run --roles reconcile,retention. If one of them runs, read its log", prose.Span(pace.Unproven))
 	case pace.Overdue > upkeepLate && pace.Deleted <= slow:
 		c.Title, c.Link = "Retention is "+prose.Span(pace.Overdue)+" behind", link("retention")
 		c.Detail = fmt.Sprintf("Events are %s past their age, so the tables grow. Check that a cleaner runs, and see why rows stay: "+
-			"millrace retention run --dry-run", pace.Overdue.Round(time.Second))
+			"millrace retention run --dry-run", prose.Span(pace.Overdue))
 	case late > upkeepLate:
-		return Result{Text: fmt.Sprintf("%s; upkeep is %s late, and does not fall further behind", rates, late.Round(time.Second))}
+		return Result{Text: fmt.Sprintf("%s; upkeep is %s late, and does not fall further behind", rates, prose.Span(late))}
 	default:
 		return Result{Text: rates + "; upkeep is on time"}
 	}
