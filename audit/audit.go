@@ -33,8 +33,8 @@ var entriesSQL string
 const (
 	// nextSQL finds where reading continues.
 	nextSQL = `select coalesce(max(id), 0) from {{schema}}.audit where id < $1::bigint`
-	// replayedSQL counts the events of a replay, or 0 once retention has deleted it.
-	replayedSQL = `select count(*) from {{schema}}.replay_event where replay_id = $1::uuid`
+	// replayedSQL counts the events of a replay, or 0 once retention has deleted it. It also returns the id of an only event.
+	replayedSQL = `select count(*), case count(*) when 1 then min(event_id) else '' end from {{schema}}.replay_event where replay_id = $1::uuid`
 )
 
 // Entry is one action of an operator. It omits the rows' details, which may hold edited metadata.
@@ -94,7 +94,7 @@ func List(ctx context.Context, db *sql.DB, filter Filter) ([]Entry, error) {
 	entries, err := list(ctx, db, filter)
 	for n := 0; err == nil && n < len(entries); n++ {
 		if e := &entries[n]; e.Action == "inbox.replay.begin" && uuid.Validate(e.JobID) == nil {
-			err = postgres.QueryRow(ctx, db, postgres.Statement(replayedSQL, filter.Schema), e.JobID).Scan(&e.Events)
+			err = postgres.QueryRow(ctx, db, postgres.Statement(replayedSQL, filter.Schema), e.JobID).Scan(&e.Events, &e.EventID)
 		}
 	}
 	if err != nil {

@@ -53,7 +53,7 @@ func words(name any) string {
 // tone returns the style of a state.
 func tone(state string) string {
 	switch state {
-	case "done", "sent", "live", "up to date", "balanced", "sending":
+	case "done", "sent", "live", "up to date", "keeping up", "balanced", "sending":
 		return "good"
 	case "dead", "dead letters", "failed", "quarantined", "unavailable", "stalled", "away", "stopped", "open", "mismatch", "lost events", "not sending", "refused", "stuck", "outcome unknown", "poisoned":
 		return "bad"

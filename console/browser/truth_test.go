@@ -82,3 +82,28 @@ func TestALateRetentionSaysWhy(t *testing.T) {
 	s.see("#why", "No cleaner has finished a pass")
 	s.see("tr", `Not old enough\s+at least`)
 }
+
+func TestTheConsoleNamesPlainCauses(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.place("4711", "Euro")
+	s.await(1, "millrace.inbox where state = 'dead'")
+	s.open("/operator/dlq-correct?consumer=" + s.billing + "&event=" + id)
+	s.fill("payload", `{"currency": "EUR"}`)
+	s.fill("version", "1")
+	s.press("#preview")
+	s.see("main [role=alert]", `^Another event of order.4711 already has the version "1"\. [\w ,]+\.$`)
+	s.holds("payload", `{"currency": "EUR"}`)
+
+	s.open("/operator/dlq-replay?consumer=" + s.billing + "&event=" + id)
+	s.confirm("once more")
+	s.open("/operator/audit")
+	s.see("tr", `inbox.replay.begin\s+`+id)
+
+	s.open("/operator/consumer-pause?consumer=" + s.billing)
+	s.confirm("a bad deploy")
+	require.NoError(t, s.pipeline.Close()) // a process may take another event before it notices the pause
+	s.exec("insert into millrace.outbox (event_id, topic, payload) values ('waits', $1, '{}')", s.topic)
+	s.open("/operator/event?id=waits")
+	s.see(".awaited", "No result from .*, because ann has paused it: a bad deploy")
+}

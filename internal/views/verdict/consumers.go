@@ -43,6 +43,21 @@ func (c Consumer) Capped() bool { return c.Parked+c.Blocked >= progress.MaxWaiti
 // LongestWait returns the age of the consumer's oldest event that is unread, parked or blocked.
 func (c Consumer) LongestWait() time.Duration { return max(c.Oldest, c.wait.Oldest) }
 
+// Standing returns the State for a person. A consumer under load always has some unread events, so it is behind only once they wait.
+func (c Consumer) Standing() string {
+	young := c.Oldest > 0 && c.Oldest < present
+	few := c.Oldest <= 0 && c.Lag < smallLag && c.LastActive != nil && time.Since(*c.LastActive) < present // their age is unknown
+	switch {
+	case c.State != "behind" || c.deadMember || !young && !few:
+		return c.State
+	case c.Dead > 0:
+		return "dead letters"
+	case c.Parked+c.Blocked > 0:
+		return "retrying"
+	}
+	return "keeping up"
+}
+
 // urgency ranks the consumers for a person: the higher, the sooner.
 func (c Consumer) urgency() int {
 	switch {
