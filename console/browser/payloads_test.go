@@ -30,3 +30,18 @@ func TestThreeClicksLeadFromANumberInAPayloadToTheError(t *testing.T) {
 	s.see("main", s.billing)
 	s.see("pre", `unknown currency "Euro"`)
 }
+
+func TestTextFromThePayloadViewIsFound(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	id := s.place("4711", "XTS")
+	s.place("4712", "EUR")
+	s.open("/operator/event?id=" + id)
+	for _, text := range []string{s.page.MustElement("pre").MustText(), `"currency": "XTS"`} {
+		s.open("/operator/payloads")
+		s.fill("contains", text)
+		s.press(".filters button")
+		s.see("h2", "^1 event")
+		s.see("a.id", id)
+	}
+}

@@ -123,7 +123,7 @@ func (s Search) Below(ctx context.Context, position int64) (u Unread, err error)
 func (s Search) statement(template string) string {
 	template = strings.ReplaceAll(template, "{{outbox_filter}}", withoutHeader(filterOutboxSQL))
 	template = strings.ReplaceAll(template, "{{inbox_filter}}", withoutHeader(filterInboxSQL))
-	template = strings.ReplaceAll(template, "{{text}}", wantedText)
+	template = hasText.ReplaceAllString(template, hasTextSQL)
 	return postgres.Statement(template, s.Schema)
 }
 

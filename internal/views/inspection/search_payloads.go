@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,9 +27,6 @@ var (
 	payloadIDsSQL string
 )
 
-// wantedText is {{text}}: the bytes that payload_text.sql has stored.
-const wantedText = `(select decode(current_setting('millrace.contains'), 'hex'))`
-
 // mayReadPayloadsSQL reads no row. It fails for a role that lacks a right, wherever the search would begin.
 const mayReadPayloadsSQL = `select o.payload is null from {{schema}}.outbox o, {{schema}}.inbox i where i.payload is null limit 0`
 
@@ -39,8 +35,8 @@ var ErrPayloadsHidden = errors.New("only a role that may read the payloads of ou
 
 // These texts explain an empty result.
 const (
-	NoPayloadMatches = "The text must match byte by byte, so case, spaces and JSON's escapes matter. Compressed, encrypted and base64 payloads do not match. " +
-		TryMetadata
+	NoPayloadMatches = "The text must match byte by byte, so case and JSON's escapes matter. Spaces matter too, except between the values of JSON. " +
+		"Compressed, encrypted and base64 payloads do not match. " + TryMetadata
 	TryMetadata = "To search a message's own metadata, run: millrace event search --metadata KEY=VALUE"
 )
 
@@ -60,7 +56,7 @@ const maxListed = 100_000
 // timeMargin widens the positions of a period, because positions grow only roughly with time.
 const timeMargin = 10_000
 
-// Payloads finds the events whose payload contains a text, byte by byte. Each step has a short transaction of its own, so a search
+// Payloads finds the events whose payload contains one of the spellings of a text. Each step has a short transaction of its own, so a search
 // delays no vacuum and no migration. An erased event has no payload. No error has the text.
 type Payloads struct {
 	DB     *sql.DB
@@ -307,11 +303,11 @@ func (w *walk) advance(ctx context.Context, next place, ids []string) (err error
 	return nil
 }
 
-// readPayloads runs a statement that has the term {{text}}.
+// readPayloads runs a statement that has the term {{has_text COLUMN}}.
 func readPayloads[T any](ctx context.Context, w *walk, planning postgres.Planning, places func(*T) []any, statement string, args ...any) (rows []T, err error) {
 	limits := postgres.Tx{Statement: stepTimeout, Lock: stepTimeout / 2, Planning: planning}
 	err = postgres.Tx{ReadOnly: true}.Run(ctx, w.DB, func(tx *sql.Tx) error {
-		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), hex.EncodeToString([]byte(w.Text))).Scan(new(bool))
+		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), encodeSpellings(w.Text)).Scan(new(bool))
 		if err != nil {
 			return err
 		}

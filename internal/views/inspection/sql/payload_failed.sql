@@ -4,7 +4,7 @@
 select distinct i.event_id
   from unnest($6::text[], $7::text[]) u(consumer, event_id)
  cross join lateral (select * from {{schema}}.inbox where consumer = u.consumer and event_id = u.event_id offset 0) i
- where case when i.state in ('dead', 'parked', 'blocked') and position({{text}} in i.payload) > 0 and {{inbox_filter}}
-            then (select position({{text}} in o.payload) > 0 from {{schema}}.outbox o where o.event_id = i.event_id) is not true
+ where case when i.state in ('dead', 'parked', 'blocked') and {{has_text i.payload}} and {{inbox_filter}}
+            then (select {{has_text o.payload}} from {{schema}}.outbox o where o.event_id = i.event_id) is not true
             else false end
  order by i.event_id desc

@@ -2,5 +2,5 @@
 -- Indexes: outbox_pkey, inbox_age_idx, inbox_pkey.
 with known as materialized (select distinct consumer from {{schema}}.inbox_topic)
 select id from unnest($1::text[]) id
- where (select position({{text}} in payload) > 0 from {{schema}}.outbox where event_id = id)
-    or (select bool_or((select position({{text}} in payload) > 0 from {{schema}}.inbox where consumer = k.consumer and event_id = id)) from known k)
+ where (select {{has_text payload}} from {{schema}}.outbox where event_id = id)
+    or (select bool_or((select {{has_text payload}} from {{schema}}.inbox where consumer = k.consumer and event_id = id)) from known k)

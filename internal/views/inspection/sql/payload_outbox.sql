@@ -4,6 +4,6 @@
 select event_id, position
   from {{schema}}.outbox
  where shard = any($6::smallint[]) and position between $7::bigint and $8::bigint
-   and case when {{outbox_filter}} then position({{text}} in payload) > 0 end
+   and case when {{outbox_filter}} then {{has_text payload}} end
  order by position + 0 desc
  limit $9::integer
