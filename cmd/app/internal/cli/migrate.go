@@ -18,6 +18,8 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
+const resumeMigration = "Run the command again to continue."
+
 func newMigrate(a *app) *cobra.Command {
 	return command.Group("migrate", "Create or upgrade the tables, and grant rights",
 		newMigrateUp(a), newMigrateDown(a), newMigrateStatus(a), newMigrateSQL(a), newMigrateGrants(a))
@@ -58,12 +60,7 @@ and programs one at a time.`,
 			if err := shards.Check(); err != nil {
 				return err
 			}
-			return a.migrate(cmd, dryRun, func(ctx context.Context, db *sql.DB, c config.Config) error {
-				if dryRun {
-					return nil
-				}
-				return shards.Up(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
-			})
+			return a.migrateUp(cmd, dryRun, shards)
 		}),
 	}
 	shards.Define(cmd)
@@ -148,25 +145,52 @@ to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 	return cmd
 }
 
-// migrate calls change, and then shows the schema's state. dryRun only marks the report.
-func (a *app) migrate(cmd *cobra.Command, dryRun bool, change func(context.Context, *sql.DB, config.Config) error) error {
-	a.Resume = "Run the command again to continue."
+// migrateUp prints only one line if nothing was pending. Up still runs then, because it checks the shards and puts back deleted rows.
+func (a *app) migrateUp(cmd *cobra.Command, dryRun bool, shards command.Shards) error {
+	a.Resume = resumeMigration
 	return a.WithDatabase(cmd, command.Need{Postgres: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-		if err := change(ctx, db, c); err != nil {
-			return err
-		}
-		status, err := migrations.Status(ctx, db, migrations.Config{Schema: c.Schema})
+		report, err := readMigrateReport(ctx, db, c.Schema, dryRun)
 		if err != nil {
 			return err
 		}
-		report := newMigrateReport(c.Schema, status)
-		report.DryRun = dryRun
+		upToDate := report.Pending == 0
+		if !dryRun {
+			if err := shards.Up(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)}); err != nil {
+				return err
+			}
+			if report, err = readMigrateReport(ctx, db, c.Schema, dryRun); err != nil {
+				return err
+			}
+		}
+		if upToDate && a.Output == command.OutputTable {
+			_, err = fmt.Fprintf(a.Stdout, "Schema %s is up to date, at version %d.\n", report.Schema, report.Version)
+			return err
+		}
 		return a.Document(report, report.show)
 	})
 }
 
-func newMigrateReport(schema string, status []migrations.Migration) migrateReport {
-	r := migrateReport{Schema: schema, Migrations: []migrationReport{}}
+// migrate calls change, and then shows the schema's state. dryRun only marks the report.
+func (a *app) migrate(cmd *cobra.Command, dryRun bool, change func(context.Context, *sql.DB, config.Config) error) error {
+	a.Resume = resumeMigration
+	return a.WithDatabase(cmd, command.Need{Postgres: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
+		if err := change(ctx, db, c); err != nil {
+			return err
+		}
+		report, err := readMigrateReport(ctx, db, c.Schema, dryRun)
+		if err != nil {
+			return err
+		}
+		return a.Document(report, report.show)
+	})
+}
+
+func readMigrateReport(ctx context.Context, db *sql.DB, schema string, dryRun bool) (migrateReport, error) {
+	status, err := migrations.Status(ctx, db, migrations.Config{Schema: schema})
+	if err != nil {
+		return migrateReport{}, err
+	}
+	r := migrateReport{Schema: schema, Migrations: []migrationReport{}, DryRun: dryRun}
 	r.Version, r.Pending = command.Versions(status)
 	for _, m := range status {
 		one := migrationReport{Version: m.Version, Name: m.Name, Applied: m.Applied}
@@ -176,7 +200,7 @@ func newMigrateReport(schema string, status []migrations.Migration) migrateRepor
 		}
 		r.Migrations = append(r.Migrations, one)
 	}
-	return r
+	return r, nil
 }
 
 func (r migrateReport) show(t table.Writer) {
