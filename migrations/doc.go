@@ -1,6 +1,6 @@
 // Package migrations creates and upgrades Millrace's tables. The numbered files in sql/ and the version table are in goose's format.
 //
-// A service needs only [Up]. Call it before pipeline.Open, on a pool of your own, such as sql.Open("pgx", url):
+// With pipeline.Open, set Migrate in its Config. A service with its own pool needs only [Up]:
 //
 //	err := migrations.Up(ctx, db, migrations.Config{})
 //

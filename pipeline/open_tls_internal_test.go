@@ -1,12 +1,12 @@
 package pipeline
 
 import (
+	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -16,21 +16,17 @@ func directURLOfOpen(databaseURL string) string {
 	return config.Forwarder.Outbox.DirectURL
 }
 
-func modeOfRelayReader(databaseURL string) (string, error) {
-	return testkit.ModeOfPQ(postgres.ParsePQ(directURLOfOpen(databaseURL), connstring.PGX))
+// modeOfRelay holds for the relay's reader and for its listener.
+func modeOfRelay(databaseURL string) (string, error) {
+	config, err := postgres.PrepareLogin(context.Background(), directURLOfOpen(databaseURL), nil)
+	if err != nil {
+		return "", err
+	}
+	return testkit.ModeOfPGX(&config.Config), nil
 }
 
 func TestTheRelayOfOpenNeverHasWeakerTLSThanTheUserWrote(t *testing.T) {
-	t.Run("reader", func(t *testing.T) { testkit.NeverWeakerTLS(t, modeOfRelayReader) })
-	t.Run("listener", func(t *testing.T) {
-		testkit.NeverWeakerTLS(t, func(databaseURL string) (string, error) {
-			config, err := postgres.ParsePGX(directURLOfOpen(databaseURL))
-			if err != nil {
-				return "", err
-			}
-			return testkit.ModeOfPGX(&config.Config), nil
-		})
-	})
+	testkit.NeverWeakerTLS(t, modeOfRelay)
 }
 
 func TestWithoutAModeOnlyLocalHostsNeedNoTLS(t *testing.T) {
@@ -48,9 +44,9 @@ func TestWithoutAModeOnlyLocalHostsNeedNoTLS(t *testing.T) {
 		"postgres://127.0.0.1:5432,[::1]:5432/shop":      true,
 		"host=/run/postgresql":                           true,
 	} {
-		mode, err := modeOfRelayReader(address)
+		mode, err := modeOfRelay(address)
 		require.NoError(t, err)
-		require.Equal(t, allowed, mode != "require", "the reader of %s has %s", address, mode)
+		require.Equal(t, allowed, mode != "require", "the relay of %s has %s", address, mode)
 
 		pool, err := postgres.ParseServicePool(address)
 		require.NoError(t, err)

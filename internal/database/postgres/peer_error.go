@@ -14,6 +14,9 @@ func DescribePeer(err error) string {
 	if hidden, ok := errors.AsType[*DoubtfulLoginError](err); ok {
 		err = hidden.Cause
 	}
+	if hook, ok := errors.AsType[*HookError](err); ok {
+		return hook.name + " failed"
+	}
 	errno, refused := errors.AsType[syscall.Errno](err)
 	switch state := State(err); {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrSilent), state == QueryCanceled:

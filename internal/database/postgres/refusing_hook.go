@@ -64,5 +64,6 @@ func mayBeRefusal(err error) bool {
 	case ConnectionClass, ResourcesClass, InterventionClass, SystemClass:
 		return false
 	}
-	return !errors.As(err, new(*net.OpError)) && !errors.As(err, new(*pgconn.ConnectError)) && !pgconn.SafeToRetry(err)
+	noLogin := errors.As(err, new(*pgconn.ConnectError)) || errors.As(err, new(*HookError))
+	return !noLogin && !errors.As(err, new(*net.OpError)) && !pgconn.SafeToRetry(err)
 }

@@ -10,9 +10,6 @@ import (
 // maxWrappers is how many layers, such as tracing, may lie around a driver's connection.
 const maxWrappers = 8
 
-// Socket returns the socket of a connection that Connector has opened.
-func Socket(conn driver.Conn) net.Conn { return linkOf(conn).socket }
-
 // driverConn returns the driver's connection, or nil if conn is closed.
 func driverConn(conn *sql.Conn) (raw any) {
 	_ = conn.Raw(func(c any) error { // fails only on a closed connection

@@ -6,13 +6,10 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 const (
@@ -33,7 +30,7 @@ var rareRead = postgres.Tx{Idle: postgres.SettleTimeout, Planning: postgres.Inde
 // A relay without events still polls, so the connection itself is never idle. It rests when reads have found nothing for idleTime.
 type Direct struct {
 	db        *sql.DB
-	connector *cuttable
+	connector *connector
 	idleTime  time.Duration
 	idle      *time.Timer // calls rest
 
@@ -47,22 +44,11 @@ type Direct struct {
 }
 
 // NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
-func NewDirect(address string, login postgres.ReadLogin) (*Direct, error) {
-	dialect := connstring.PGX // as the listener reads it
-	if _, err := postgres.ParsePQ(address, dialect); err != nil {
-		dialect = connstring.PQ // a plus may stand for a space, as in datestyle=ISO,+MDY
-	}
-	if _, err := postgres.ParsePQ(address, dialect); err != nil {
+func NewDirect(address string, before postgres.BeforeConnect) (*Direct, error) {
+	if _, err := postgres.ParsePGX(address); err != nil {
 		return nil, fmt.Errorf("DirectURL: %w", err)
 	}
-	connector := &cuttable{Connector: postgres.Connector{Address: address, Dialect: dialect, Login: login, Bulk: true, Settings: map[string]string{
-		"plan_cache_mode": "force_generic_plan",
-		"jit":             "off", // compiling takes longer than running
-		// A plan made for an empty table would still scan the whole table when it has millions of rows.
-		"enable_seqscan": "off", "enable_bitmapscan": "off",
-		// A serializable read would lock what it reads, and could fail the application's transactions.
-		"default_transaction_isolation": "read committed",
-	}}}
+	connector := &connector{address: address, before: before}
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)
 	d := &Direct{db: db, connector: connector, idleTime: postgres.IdleTime(address), statements: map[string]*sql.Stmt{}}
@@ -97,7 +83,7 @@ func (d *Direct) query(ctx context.Context, query string, args []any) (*sql.Rows
 	if err != nil {
 		return nil, false
 	}
-	rows, err := stmt.QueryContext(ctx, args...)
+	rows, err := run(ctx, stmt, args)
 	if err != nil {
 		d.failed()
 		return nil, false
@@ -161,7 +147,7 @@ func (d *Direct) mayWrite() bool {
 }
 
 func eachRow(ctx context.Context, stmt *sql.Stmt, args []any, row func(postgres.Scan) error) error {
-	rows, err := stmt.QueryContext(ctx, args...)
+	rows, err := run(ctx, stmt, args)
 	if err != nil {
 		return err
 	}
@@ -172,6 +158,17 @@ func eachRow(ctx context.Context, stmt *sql.Stmt, args []any, row func(postgres.
 		}
 	}
 	return rows.Err()
+}
+
+// run passes arrays as text. pgx would parse that text, and encode each element again.
+func run(ctx context.Context, stmt *sql.Stmt, args []any) (_ *sql.Rows, err error) {
+	values := make([]any, len(args))
+	for n, arg := range args {
+		if values[n], err = driver.DefaultParameterConverter.ConvertValue(arg); err != nil {
+			return nil, err
+		}
+	}
+	return stmt.QueryContext(ctx, values...)
 }
 
 func (d *Direct) statement(ctx context.Context, query string) (*sql.Stmt, error) {
@@ -226,28 +223,3 @@ func (d *Direct) Close() {
 
 // closePatience limits closing the connection. The driver first closes each prepared statement, and waits for the answer.
 const closePatience = 250 * time.Millisecond
-
-// cuttable remembers the socket of its latest connection. It opens no connection during a write: database/sql repeats a statement
-// whose connection has ended, although the server may have committed it.
-type cuttable struct {
-	driver.Connector
-	socket atomic.Pointer[net.Conn]
-	writes atomic.Int32 // that are running
-}
-
-func (c *cuttable) Connect(ctx context.Context) (driver.Conn, error) {
-	if c.writes.Load() > 0 {
-		return nil, errors.New("the connection has ended during a write")
-	}
-	conn, err := c.Connector.Connect(ctx)
-	if socket := postgres.Socket(conn); socket != nil {
-		c.socket.Store(&socket)
-	}
-	return conn, err
-}
-
-func (c *cuttable) cut() {
-	if socket := c.socket.Load(); socket != nil {
-		postgres.Cut(*socket)
-	}
-}

@@ -122,3 +122,29 @@ func TestTheDirectConnectionIsOpenOnlyWhileEventsFlow(t *testing.T) {
 	require.Equal(t, session, testkit.Scan[int](t, own.db, "select pg_backend_pid()"))
 	require.True(t, own.idle.Stop(), "it will rest again")
 }
+
+func TestTheDirectConnectionGetsUTF8FromAnyDatabase(t *testing.T) {
+	t.Parallel()
+	own, err := NewDirect(testkit.DSNWithEncoding(t, "LATIN1"), nil)
+	require.NoError(t, err)
+	defer own.Close()
+	require.Equal(t, "é", testkit.Scan[string](t, own.db, "select chr(233)"))
+}
+
+func TestTheDirectConnectionKeepsItsPlansInEveryModeOfPGX(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	insertEvents(t, db, 10)
+	r := enterRelay(t, db)
+	shards := claimAll(t, r)
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
+		own, err := NewDirect(dsn+"&default_query_exec_mode="+mode, nil)
+		require.NoError(t, err)
+		res, err := NewReader(db, own, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 100))
+		require.NoError(t, err)
+		require.Len(t, res.Items, 10)
+		require.Zero(t, own.again, "%s: the read has used the pool", mode)
+		require.Positive(t, testkit.Scan[int](t, own.db, "select sum(generic_plans) from pg_prepared_statements where statement like '%record_send%'"), mode)
+		own.Close()
+	}
+}

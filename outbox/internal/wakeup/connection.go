@@ -1,6 +1,7 @@
 package wakeup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -26,16 +27,14 @@ func (l *Listener) connect(ctx context.Context) (*pgconn.HijackedConn, error) {
 }
 
 func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
-	config, err := Parse(l.config.URL)
+	config, err := postgres.PrepareLogin(ctx, l.config.URL, l.config.BeforeConnect)
 	if err != nil {
 		return nil, err
 	}
+	config.RuntimeParams["application_name"] = cmp.Or(config.RuntimeParams["application_name"], "millrace wake-up")
 	ctx, cancel := context.WithTimeout(ctx, l.config.AnswerBound*time.Duration(1+len(config.Fallbacks))) // the first host may be silent
 	defer cancel()
-	if err := l.config.ReadLogin.Into(ctx, &config.User, &config.Password); err != nil {
-		return nil, err
-	}
-	conn, err := pgconn.ConnectConfig(ctx, config)
+	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		err = connecting.Unwrap() // without user and database
 	}
