@@ -34,11 +34,13 @@ type Filter struct {
 	Metadata     map[string]string // also with the keys that have columns, such as the tenant
 }
 
+var lastDay = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // Args returns the first five parameters of a statement that takes a Filter, followed by more.
 func (f Filter) Args(more ...any) []any {
 	until := f.Until
 	if until.IsZero() {
-		until = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+		until = lastDay
 	}
 	metadata := []byte("{}")
 	if len(f.Metadata) > 0 {
@@ -53,13 +55,15 @@ type Event struct {
 	Version                            int64
 	At                                 time.Time
 	Key                                []byte // from the outbox or from a header
-	State                              string // in the outbox, or "" if the outbox lacks the event
+	State                              string // in the outbox, or "" if the outbox lacks the event; or InTopic
 
 	// If the outbox lacks the event, one consumer's row describes it.
 	InboxState string
 	RecordKey  []byte // another producer can put anything there, so it counts as content
 
 	Consumers, States pq.StringArray // each consumer that knows the event, and its state there
+
+	Record *Record // set if the search has read the event from Kafka
 }
 
 // Failures describes where the event is dead or waits, such as "dead in billing".

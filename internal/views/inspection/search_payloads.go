@@ -12,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/kafka"
 )
 
 var (
@@ -29,6 +30,8 @@ var (
 
 // mayReadPayloadsSQL reads no row. It fails for a role that lacks a right, wherever the search would begin.
 const mayReadPayloadsSQL = `select o.payload is null from {{schema}}.outbox o, {{schema}}.inbox i where i.payload is null limit 0`
+
+const microsecondsSQL = `select (extract(epoch from {{schema}}.clock()) * 1e6)::bigint`
 
 // ErrPayloadsHidden means that the database role may not read payloads. A match would tell it what they contain.
 var ErrPayloadsHidden = errors.New("only a role that may read the payloads of outbox and inbox, such as an operator's, can search them")
@@ -61,6 +64,7 @@ const timeMargin = 10_000
 type Payloads struct {
 	DB     *sql.DB
 	Schema string
+	Kafka  kafka.Connection // without brokers, the result names the topics that it lacks
 	Text   string
 	Filter Filter
 	Limit  int // of events
@@ -75,19 +79,38 @@ type Found struct {
 	Events  []Event    // the newest first
 	Next    string     // where to continue, or "" if everything was read
 	Reached *time.Time // every later event was read; nil until the failed events are read, and at the end
+
+	InTopics   bool // the search has come to the topics, and Reached is about them
+	Unsearched Unsearched
 }
 
-// Find reads the failed events of the inbox, and then the outbox from its newest event backwards. It ends when it has Limit events,
-// or after Timeout. With an error, it still returns the result of the finished steps.
+// Find reads the failed events of the inbox, then the outbox from its newest event backwards, and then ForeignTopics. It ends when it has
+// Limit events, or after Timeout. With an error, it still returns the result of the finished steps.
 func (p Payloads) Find(ctx context.Context) (Found, error) {
 	at, err := parsePlace(p.From)
 	if err != nil {
 		return Found{}, err
 	}
 	w := &walk{Payloads: p, at: at, size: firstStep}
-	err = w.run(ctx, time.Now().Add(p.Timeout))
-	slices.SortStableFunc(w.found.Events, NewestFirst)
-	return w.found, err
+	if err := p.checkRights(ctx); err != nil {
+		return Found{}, err
+	}
+	if w.topics, err = p.search().ForeignTopics(ctx, p.Filter.Topic); err != nil {
+		return Found{}, err
+	}
+	deadline := time.Now().Add(p.Timeout)
+	if at.Part != inTopics {
+		err = w.run(ctx, deadline)
+	}
+	if err != nil || w.found.Next != "" || len(w.topics) == 0 {
+		slices.SortStableFunc(w.found.Events, NewestFirst)
+		return w.found, err
+	}
+	if at.Part != inTopics {
+		w.at = place{Part: inTopics, failedAt: w.at.failedAt}
+	}
+	topics := Topics{Search: p.search(), Kafka: p.Kafka, Text: p.Text, Filter: p.Filter, Limit: p.Limit, Timeout: time.Until(deadline), Progress: p.Progress}
+	return topics.walk(ctx, w.topics, w.at, w.found, at.Part == inTopics)
 }
 
 // Among returns those of the ids whose events contain the text. It uses only DB, Schema and Text.
@@ -131,6 +154,7 @@ type walk struct {
 	took   time.Duration // by the last statement on payloads, without the step's other round trips
 	first  int64         // the position at which the filter's period begins
 	unread Unread        // once the walk is in the outbox
+	topics []string      // to read after the outbox
 	found  Found
 
 	listed     []failedRow // the next rows of the inbox to read
@@ -141,9 +165,6 @@ type walk struct {
 type failedRow struct{ id, consumer string }
 
 func (w *walk) run(ctx context.Context, deadline time.Time) error {
-	if err := w.checkRights(ctx); err != nil {
-		return err
-	}
 	if err := w.keepToPeriod(ctx); err != nil {
 		return err
 	}
@@ -234,6 +255,11 @@ func (w *walk) stepInbox(ctx context.Context) error {
 		matches, next.After, rest = matches[:room], matches[room-1], nil
 	case len(rest) == 0 && w.listedLast:
 		next.Part, next.After = inOutbox, ""
+		if len(w.topics) > 0 {
+			if err := postgres.QueryRow(ctx, w.DB, w.search().statement(microsecondsSQL)).Scan(&next.failedAt); err != nil {
+				return err
+			}
+		}
 	default:
 		next.After = ids[len(ids)-1]
 	}
@@ -264,7 +290,7 @@ func (w *walk) stepOutbox(ctx context.Context) error {
 		position int64
 	}
 	last, room := w.unread.Position, w.Limit-len(w.found.Events)
-	next := place{Part: inOutbox, below: max(last-int64(w.size)+1, w.first)}
+	next := place{Part: inOutbox, below: max(last-int64(w.size)+1, w.first), failedAt: w.at.failedAt}
 	rows, err := readPayloads(ctx, w, postgres.BitmapScans, func(r *row) []any { return []any{&r.id, &r.position} },
 		payloadOutboxSQL, w.Filter.Args(w.unread.shards, next.below, last, room)...)
 	if err != nil {

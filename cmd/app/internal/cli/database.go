@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"database/sql"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -31,9 +32,14 @@ func (a *app) onDatabase(f func(ctx context.Context, d database, args []string) 
 			}
 			a.warnOfUnknownNames(cmd, db, c.Schema)
 			d := database{db: db, store: store, config: c, app: a}
-			return d.explainStuck(ctx, f(ctx, d, args), args)
+			return d.explainStuck(ctx, f(ctx, d, args), slices.Concat(args, a.IDsToChange))
 		})
 	})
+}
+
+// byUUID finds the events of one consumer, or with "" those of all.
+func (d database) byUUID(consumer string) command.Received {
+	return command.Received{App: d.app.App, DB: d.db, Config: d.config, Consumer: consumer}
 }
 
 func (d database) warn(warnings []string) {

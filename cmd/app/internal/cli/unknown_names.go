@@ -71,7 +71,7 @@ func (r searching) checkAggregate(ctx context.Context, name string) error {
 	}
 	if !strings.Contains(name, "/") {
 		return command.Usage(fmt.Errorf("--aggregate %q: no aggregate in the outbox has this id, and no failed event. Check it, or use TYPE/ID. "+
-			"If only payloads have the id, try:\n  millrace event search --contains %s\nIf only metadata has it, use --metadata KEY=VALUE", name, usertext.ShellWord(name)))
+			"If only payloads have the id, or another producer's event was handled, try:\n  millrace event search --contains %s\nIf only metadata has it, use --metadata KEY=VALUE", name, usertext.ShellWord(name)))
 	}
 	if _, _, err := aggregate(name); err != nil {
 		return err

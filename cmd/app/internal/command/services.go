@@ -219,15 +219,21 @@ type record struct {
 	Source  string   `json:"source"`
 }
 
+// readRecord returns the zero record unless its service is running.
+func readRecord(path string) (r record, running bool) {
+	content, err := os.ReadFile(path) //nolint:gosec // the operator names the directory
+	if err == nil && json.Unmarshal(content, &r) == nil && r.PID > 0 && len(r.Address) > 0 && service.Alive(r.PID) {
+		return r, true
+	}
+	return record{}, false
+}
+
 // join uses the service that another command has running in the state directory, or starts it.
 func (s *Services) join(stateDir, name string, start func() (record, func() error, error)) (record, error) {
 	path := filepath.Join(stateDir, "running-"+name+".json")
-	if content, err := os.ReadFile(path); err == nil { //nolint:gosec // the operator names the directory
-		var r record
-		if json.Unmarshal(content, &r) == nil && r.PID > 0 && len(r.Address) > 0 && service.Alive(r.PID) {
-			s.Shared = true
-			return r, nil
-		}
+	if r, running := readRecord(path); running {
+		s.Shared = true
+		return r, nil
 	}
 	r, stop, err := start()
 	if err != nil {
