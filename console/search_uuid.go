@@ -5,6 +5,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"regexp"
 	"strings"
 	"time"
@@ -41,7 +42,7 @@ func (c *console) byUUID(ctx context.Context, p *page, uuid string) (ids, notes 
 	}
 	notes = found.Kafka.Unsearched.Sentences(setKafka)
 	if found.Kafka.Next != "" {
-		notes = append(notes, "Only the newest records of Kafka's topics were searched for this UUID. To read on, run: millrace event search --uuid "+usertext.ShellWord(uuid))
+		notes = append(notes, "Only the newest records of Kafka's topics were searched for this UUID. To read older ones, run: millrace event search --uuid "+usertext.ShellWord(uuid))
 	}
 	return nil, notes, nil
 }
@@ -68,7 +69,7 @@ func (c *console) eventByUUID(ctx context.Context, p *page, uuid string) error {
 		p.redirect = link("event", "id", ids[0])
 		return nil
 	case len(notes) > 0:
-		return fmt.Errorf("event %q: %w in the outbox or the inbox. %s", uuid, inbox.ErrNotFound, strings.Join(notes, " "))
+		return refusal{http.StatusNotFound, fmt.Sprintf("Event %q is not in the outbox or the inbox. %s", uuid, strings.Join(notes, " "))}
 	}
 	return fmt.Errorf("event %q: %w in the outbox or the inbox", uuid, inbox.ErrNotFound)
 }

@@ -39,6 +39,8 @@ type DeadLetter struct {
 	Deaths   int // how often the event has become a dead letter
 	Replays  int
 	DueAt    *time.Time // when a parked event is tried next
+	// Running means that a process has claimed the parked event, and has been alive in the last minute. DueAt is then the end of that claim.
+	Running bool
 
 	ErrorClass string // one of the Class constants
 	FirstError string
@@ -75,7 +77,7 @@ func (d *DeadLetter) scan(scan postgres.Scan, more ...any) error {
 	columns := []any{
 		&d.Consumer, &d.EventID, &d.State, &d.Topic, &d.Partition, &d.Offset, &d.RecordTime, &d.Key, &d.PayloadBytes,
 		&d.Attempts, &d.Deaths, &d.Replays, &d.DueAt, &class, &first, &last, &d.CreatedAt, &d.UpdatedAt,
-		&fingerprint, &owner, &correctedBy, &replayID, &d.EventType, &d.Tenant,
+		&fingerprint, &owner, &correctedBy, &replayID, &d.EventType, &d.Tenant, &d.Running,
 	}
 	err := scan(append(columns, more...)...)
 	d.ErrorClass, d.FirstError, d.LastError = class.String, first.String, last.String

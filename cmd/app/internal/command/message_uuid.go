@@ -58,6 +58,9 @@ func (r Received) Find(ctx context.Context, texts ...string) (map[string][]strin
 	if state := postgres.State(err); state == postgres.InsufficientPrivilege || postgres.Unencodable(err) {
 		return nil, nil
 	}
+	if err != nil {
+		return nil, err
+	}
 	var missed string
 	for _, text := range texts {
 		e, inKafka := found.WithoutRow(text)
@@ -73,10 +76,10 @@ func (r Received) Find(ctx context.Context, texts ...string) (map[string][]strin
 		r.App.WarnOfUnsearched(found.Kafka.Unsearched)
 	}
 	if missed != "" && found.Kafka.Next != "" {
-		r.App.Say("Only the newest records of Kafka's topics were searched for the UUID. To go on, run: millrace event search --uuid %s --continue %s",
+		r.App.Say("Only the newest records of Kafka's topics were searched for the UUID. To continue, run: millrace event search --uuid %s --continue %s",
 			usertext.ShellWord(missed), found.Kafka.Next)
 	}
-	return found.IDs, err
+	return found.IDs, nil
 }
 
 // IDs returns the texts, with each UUID replaced by its event's id. It refuses a UUID that several events have.

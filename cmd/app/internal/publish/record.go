@@ -24,7 +24,7 @@ func isRecord(fields map[string]json.RawMessage) bool {
 
 // history lists the fields of a record that say where it was and how it failed. They are not part of the event.
 var history = strings.Fields(`topic partition offset time record_time consumer state attempts deaths replays error_class fingerprint first_error
-	last_error stack owner created_at updated_at due_at corrected_by replay_id payload_bytes tombstone`)
+	last_error stack owner created_at updated_at due_at running corrected_by replay_id payload_bytes tombstone`)
 
 // setRecord takes the headers and the key of a record, and removes all of a record's own fields.
 func (e *fileEvent) setRecord(fields map[string]json.RawMessage) error {
