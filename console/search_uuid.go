@@ -47,6 +47,15 @@ func (c *console) byUUID(ctx context.Context, p *page, uuid string) (ids, notes 
 	return nil, notes, nil
 }
 
+// unlisted says which events a list of the database lacks.
+func (r *reader) unlisted(ctx context.Context) []string {
+	topics := r.ids(func(find inspection.Search) ([]string, error) { return find.ForeignTopics(ctx, "") })
+	if len(topics) == 0 {
+		return nil
+	}
+	return []string{"This list lacks the handled events of " + strings.Join(topics, ", ") + ", because only Kafka has their content. Search by a UUID or by payload."}
+}
+
 // searchUUID continues a search that has found nothing.
 func (c *console) searchUUID(ctx context.Context, p *page, v *searchPage, text string) error {
 	if !generatedID.MatchString(text) {

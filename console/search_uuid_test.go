@@ -32,6 +32,9 @@ func TestAnotherProducersHandledEventIsFoundInItsTopic(t *testing.T) {
 	db := testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Operator))
 
 	s.serve(db, console.Config{})
+	for _, path := range []string{"search", "search?key=4711"} {
+		require.Contains(t, s.get(path), "lacks the handled events of "+r.Topic)
+	}
 	require.Contains(t, s.get("search?q="+uuid), r.Topic+" were not searched")
 	require.Contains(t, s.expect(http.StatusNotFound, "event?id="+uuid, ""), r.Topic+" were not searched")
 

@@ -57,7 +57,7 @@ func TestASearchOfPayloadsFindsEachEventOfAnotherProducerOnce(t *testing.T) {
 		dead, receive(t, db, wanted[1], firstStageID(wanted[1]), "done"), receive(t, db, wanted[2], "u-1000", "done"),
 		receive(t, db, wanted[3], "of-an-unmarshaler", "done"), receive(t, db, wanted[4], firstStageID(wanted[4]), "discarded"), "u-2500", "own",
 	}
-	testkit.Exec(t, db, `update millrace.inbox set headers = '{"millrace_erased": "true"}' where event_id = $1`, receive(t, db, wanted[6], "u-3000", "done"))
+	testkit.Exec(t, db, `insert into millrace.erased_event (event_id) values ($1)`, receive(t, db, wanted[6], "u-3000", "done"))
 
 	whole := payloadsWith(testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "4711")
 	whole.Kafka = kafka.Connection{Brokers: testkit.Kafka(t)}

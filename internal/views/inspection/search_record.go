@@ -27,6 +27,8 @@ import (
 //go:embed sql/record_rows.sql
 var recordRowsSQL string
 
+const erasedSQL = `select id from {{schema}}.erased($1::text[]) e(id)`
+
 // InTopic is the State of an event whose record Kafka has, and for which no consumer has an inbox row.
 const InTopic = "in_topic"
 
@@ -109,27 +111,39 @@ func newMatch(msg *message.Message, d event.Delivery) match {
 
 // recordRow is a row of record_rows.sql.
 type recordRow struct {
-	number              int
-	id                  string
-	own, erased, failed bool
+	number      int
+	id          string
+	own, failed bool
 }
 
 // eventsOf returns the events of each record. A record has several if its consumers have given it different ids. It has none if the
-// outbox has its event, or if skips returns true for one of its rows. failedAt is the time for recordRow.failed, in microseconds.
-func (s Search) eventsOf(ctx context.Context, matches []match, failedAt int64, skips func(recordRow) bool) ([][]Event, error) {
+// outbox has its event, if that had failed at failedAt (in microseconds), or with hideErased if it is erased.
+func (s Search) eventsOf(ctx context.Context, matches []match, failedAt int64, hideErased bool) ([][]Event, error) {
 	rows, err := s.recordRows(ctx, matches, failedAt)
 	if err != nil {
 		return nil, err
 	}
-	var ids []string
+	var ids, erased []string
+	for _, row := range rows {
+		ids = append(ids, row.id)
+	}
+	if hideErased {
+		asked := slices.Clone(ids)
+		for _, m := range matches { // the mark of an erasure outlives the row
+			asked = append(asked, m.ids...)
+		}
+		if erased, err = collect[string](ctx, s, erasedSQL, pq.Array(asked)); err != nil {
+			return nil, err
+		}
+	}
+	isErased := func(id string) bool { return slices.Contains(erased, id) }
 	type name struct {
 		number int
 		id     string
 	}
 	skipped := map[name]bool{}
 	for _, row := range rows {
-		ids = append(ids, row.id)
-		if row.own || skips(row) {
+		if row.own || row.failed || isErased(row.id) || row.id == "" && slices.ContainsFunc(matches[row.number-1].ids, isErased) {
 			skipped[name{row.number, row.id}] = true
 		}
 	}
@@ -169,6 +183,6 @@ func (s Search) recordRows(ctx context.Context, matches []match, failedAt int64)
 		}
 	}
 	return postgres.CollectPlanned(ctx, s.DB, postgres.IndexScans, func(r *recordRow) []any {
-		return []any{&r.number, &r.id, &r.own, &r.erased, &r.failed}
+		return []any{&r.number, &r.id, &r.own, &r.failed}
 	}, s.statement(recordRowsSQL), topics, partitions, offsets, times, hashes, eventIDs, ids, numbers, failedAt)
 }

@@ -270,10 +270,9 @@ func (w *topicWalk) match(r *kgo.Record) (match, bool) {
 // first has the time of each partition's first record.
 func (w *topicWalk) take(ctx context.Context, matches []match, spans map[records.Partition]records.Span, first map[records.Partition]time.Time) error {
 	events, matches := slices.Clone(w.found.Events), newestFirst(matches)
-	// A search of payloads has listed the failed events already, and must not show what an erased event contained.
-	skips := func(row recordRow) bool { return row.failed || row.erased && w.Text != "" }
+	hideErased := w.Text != "" || len(w.Filter.Metadata) > 0 // a match would show what the event contained
 	for isFull := false; len(matches) > 0 && !isFull; {
-		ofRecords, err := w.eventsOf(ctx, matches[:min(len(matches), recordsAtOnce)], w.at.failedAt, skips)
+		ofRecords, err := w.eventsOf(ctx, matches[:min(len(matches), recordsAtOnce)], w.at.failedAt, hideErased)
 		if err != nil {
 			return err
 		}

@@ -82,6 +82,7 @@ func TestEventsAreFoundByTheirPayload(t *testing.T) {
 		('c', 'orders', '{}', 'acme', 'order', 'o-1', 2)`)
 	bury(t, db, "billing", "foreign")
 	bury(t, db, "billing", "a")
+	testkit.Exec(t, db, "update millrace.inbox set kafka_partition = null, kafka_offset = null") // so that no topic is left to read
 	do, search := operate(t, dsn), searcher(t, testkit.As(t, dsn, migrations.Operator))
 	for line, want := range map[string]string{"": "b a", "--topic mails": "b", "--tenant acme": "a", "--aggregate o-1": "a", "--id b": "b", "--id c": "", "--until 1h": ""} {
 		found := search("--contains secret-4711 " + line)

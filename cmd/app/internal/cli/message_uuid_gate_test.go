@@ -53,6 +53,11 @@ func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
 	require.Contains(t, said, topic+" were not searched")
 	require.NotContains(t, said, "byte by byte")
 
+	require.Contains(t, do(0, "event search --key good").stderr, topic+" were not searched")
+	require.Contains(t, do(0, "outbox pause --dry-run --topic "+topic).stderr, "consumer pause")
+	require.NotContains(t, do(0, "outbox pause --dry-run --topic unread").stderr, "consumer pause")
+	require.Contains(t, do(5, "reconcile rebuild --dry-run --consumer new --topic "+topic).stderr, "other producers")
+
 	require.Contains(t, do(0, "event trace --json bad").stdout, ids["bad"])
 	require.Contains(t, do(2, "dlq discard twice --reason spam").stderr, ids["twice"])
 	do(0, "dlq discard bad --reason spam")

@@ -58,6 +58,17 @@ func (a *app) warnIfUnknown(ctx context.Context, db *sql.DB, schema, kind, name 
 	}
 }
 
+// warnIfForeign is for a command that works only on this outbox's events of a topic.
+func (a *app) warnIfForeign(ctx context.Context, db *sql.DB, schema, topic, advice string) {
+	topics, err := inspection.Search{DB: db, Schema: schema}.ForeignTopics(ctx, topic)
+	switch {
+	case err != nil && postgres.State(err) != postgres.InsufficientPrivilege: // the command itself may need fewer rights
+		a.Say("warning: cannot check who writes topic %q: %s", topic, err)
+	case topic != "" && len(topics) > 0:
+		a.Say("warning: topic %s has events that this outbox lacks, such as those of other producers. %s", topic, advice)
+	}
+}
+
 func readNames(ctx context.Context, db *sql.DB, schema, statement string, args ...any) ([]string, error) {
 	return postgres.Collect(ctx, db, func(name *string) []any { return []any{name} }, postgres.Statement(statement, schema), args...)
 }

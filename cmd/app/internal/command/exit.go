@@ -102,7 +102,7 @@ func nextStep(cmd *cobra.Command, err error) string {
 	case errors.Is(err, inbox.ErrNotPaused):
 		return "\nSee what is paused with: millrace consumer paused"
 	case errors.Is(err, outbox.ErrNotFound) && strings.Contains(cmd.Use, "EVENT_ID"): // the error of a missing job or finding matches too
-		return "\nFind event ids with: millrace event search"
+		return "\nFind event ids with: millrace event search\nFor an event of another producer, use: millrace event trace"
 	case postgres.State(err) == postgres.InsufficientPrivilege:
 		return "\nThe database role lacks a right. See: millrace migrate grants --help"
 	}

@@ -2,7 +2,7 @@
 -- middleware can choose any other id, so it then looks for the record's offset among the first rows that were written after the record.
 -- Each record has an element in $1 topics, $2 partitions, $3 offsets, $4 times in milliseconds, $5 SHA-256 of the payloads, $6 event_ids
 -- or ''. $7 ids to try, $8 the number of each one's record, from 1. $9 a time in microseconds, or 0.
--- Rows: the record's number, the id of a row or '' without one, whether the outbox has the event, whether it is erased, whether it was
+-- Rows: the record's number, the id of a row or '' without one, whether the outbox has the event, whether it was
 -- dead, parked or blocked at $9. Indexes: outbox_pkey, inbox_age_idx, inbox_pkey.
 with known as materialized (
   select consumer, topic from {{schema}}.inbox_topic
@@ -12,13 +12,12 @@ with known as materialized (
     from unnest($1::text[], $2::integer[], $3::bigint[], $4::bigint[], $5::bytea[], $6::text[])
          with ordinality r(topic, part, at, milliseconds, hash, event_id, n)
 )
-select r.n, coalesce(f.event_id, ''), r.own, coalesce(f.erased, false),
+select r.n, coalesce(f.event_id, ''), r.own,
        coalesce(f.created_at < to_timestamp($9::bigint / 1e6)
                 and (f.state in ('dead', 'parked', 'blocked') or f.failed and f.updated_at > to_timestamp($9::bigint / 1e6)), false)
   from record r
   left join lateral (
-       select i.event_id, i.state, i.created_at, i.updated_at, i.headers -> 'millrace_erased' is not null as erased,
-              i.claim + i.deaths > 0 or i.state <> 'done' as failed
+       select i.event_id, i.state, i.created_at, i.updated_at, i.claim + i.deaths > 0 or i.state <> 'done' as failed
          from known k
         cross join lateral (
               (select i.* from unnest(r.ids) id
