@@ -10,6 +10,8 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
 // database is the open database of a command on events, with its inbox and its settings.
@@ -40,6 +42,19 @@ func (a *app) onDatabase(f func(ctx context.Context, d database, args []string) 
 // byUUID finds the events of one consumer, or with "" those of all.
 func (d database) byUUID(consumer string) command.Received {
 	return command.Received{App: d.app.App, DB: d.db, Config: d.config, Consumer: consumer}
+}
+
+// sayNamesakes names the failed events whose message has the id as its UUID. One UUID on two topics is two events, and only the first has that id.
+func (d database) sayNamesakes(ctx context.Context, id string) error {
+	const shown = 5
+	ids, _, err := inspection.Search{DB: d.db, Schema: d.config.Schema}.Failed(ctx, inspection.Clues{UUID: id}, inspection.Filter{}, shown)
+	if ids = slices.DeleteFunc(ids, func(other string) bool { return other == id }); len(ids) > 0 {
+		d.app.Say("Other events have this UUID too, and have failed: %q", ids)
+	}
+	if postgres.State(err) == postgres.InsufficientPrivilege { // the command itself may need fewer rights
+		return nil
+	}
+	return err
 }
 
 func (d database) warn(warnings []string) {

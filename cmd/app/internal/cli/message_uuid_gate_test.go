@@ -66,6 +66,7 @@ func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
 
 	bury(t, db, "billing", "twice")
 	require.Contains(t, do(0, "dlq show twice").stdout, "orders", "an id comes before a UUID")
+	require.Contains(t, do(0, "event trace twice").stderr, ids["twice"])
 }
 
 func TestAParkedEventThatRunsHasNoNextAttempt(t *testing.T) {
