@@ -22,7 +22,7 @@ func TestAnotherProducersHandledEventIsFoundInItsTopic(t *testing.T) {
 	s := &site{t: t}
 	s.db, s.dsn = testkit.MigratedDatabase(t)
 	r := &kgo.Record{
-		Topic: testkit.Topic(t, 1), Value: []byte("order 4711"), Timestamp: time.Now(),
+		Topic: testkit.Topic(t, 1), Value: []byte(`{"order":4711}`), Timestamp: time.Now(),
 		Headers: []kgo.RecordHeader{{Key: "_watermill_message_uuid", Value: []byte(uuid)}},
 	}
 	testkit.Produce(t, r)
@@ -43,7 +43,7 @@ func TestAnotherProducersHandledEventIsFoundInItsTopic(t *testing.T) {
 		require.Contains(t, s.send(console.Operator, path, "").Header().Get("Location"), url.QueryEscape(id), path)
 		require.Empty(t, s.send(console.Viewer, path, "").Header().Get("Location"), "a UUID is a hidden header")
 	}
-	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains=4711"), "done in billing")
+	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains="+url.QueryEscape(`"order": 4711`)), "done in billing")
 }
 
 func TestAParkedEventIsShownAsRunningWhileItIsClaimed(t *testing.T) {

@@ -109,6 +109,7 @@ type topicWalk struct {
 
 	at      place
 	wanted  map[string]bool // the UUIDs
+	texts   [][]byte        // the spellings of Text
 	unread  map[records.Partition]records.Span
 	reached map[records.Partition]time.Time // of the last record that was read
 	size    int64                           // offsets of the next step, in each partition
@@ -120,6 +121,9 @@ func (t Topics) walk(ctx context.Context, names []string, at place, earlier Foun
 	deadline := time.Now().Add(t.Timeout)
 	w := &topicWalk{Topics: t, at: at, wanted: map[string]bool{}, reached: map[records.Partition]time.Time{}, size: firstStep}
 	w.found = Found{Events: earlier.Events, Next: at.String(), InTopics: true, Unsearched: Unsearched{}}
+	for _, text := range spellings(t.Text) {
+		w.texts = append(w.texts, []byte(text))
+	}
 	for _, uuid := range t.UUIDs {
 		w.wanted[uuid] = true
 	}
@@ -247,7 +251,7 @@ func (w *topicWalk) step(ctx context.Context) error {
 }
 
 func (w *topicWalk) match(r *kgo.Record) (match, bool) {
-	if !bytes.Contains(r.Value, []byte(w.Text)) {
+	if !slices.ContainsFunc(w.texts, func(text []byte) bool { return bytes.Contains(r.Value, text) }) {
 		return match{}, false
 	}
 	msg, d := messageOf(r)
