@@ -25,14 +25,17 @@ func loggedHook(hook postgres.BeforeConnect, logger watermill.LoggerAdapter) pos
 	}
 	guarded := postgres.Guarded("BeforeConnect", logger, hook)
 	var log outage.Log
-	var worked atomic.Bool // until then, Open returns the error
+	var successes atomic.Int64
 	return func(ctx context.Context, config *pgx.ConnConfig) error {
+		earlier := successes.Load()
 		err := guarded(ctx, config)
-		if err == nil {
-			worked.Store(true)
-		}
-		if worked.Load() && ctx.Err() == nil {
-			log.Note(logger, hookFails, err)
+		switch {
+		case err == nil:
+			successes.Add(1)
+			log.Ended(logger, hookFails, nil)
+		case earlier == 0: // Open returns the error
+		case earlier == successes.Load() && ctx.Err() == nil: // a call that hangs can outlast its outage
+			log.Failed(logger, hookFails, err, nil)
 		}
 		return err
 	}
