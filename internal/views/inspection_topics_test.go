@@ -3,6 +3,7 @@ package views_test
 import (
 	"database/sql"
 	"fmt"
+	"net"
 	"testing"
 	"time"
 
@@ -105,4 +106,32 @@ func TestASearchWithoutKafkaNamesOnlyTheTopicsOfOtherProducers(t *testing.T) {
 	require.Len(t, found.Events, 1)
 	require.Empty(t, found.Next)
 	require.Equal(t, inspection.Unsearched{"payments": inspection.ErrNoKafka}, found.Unsearched)
+}
+
+func TestASearchLeavesOutAbortedRecordsAndOutlastsAKafkaThatIsDown(t *testing.T) {
+	t.Parallel()
+	db, topic := testkit.Migrated(t), testkit.Topic(t, 1)
+	producer := testkit.Client(t, kgo.TransactionalID(topic))
+	for _, commits := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		r := plainRecord(topic, fmt.Sprint("commits-", commits), "order 4711")
+		require.NoError(t, producer.BeginTransaction())
+		require.NoError(t, producer.ProduceSync(t.Context(), r).FirstErr())
+		require.NoError(t, producer.EndTransaction(t.Context(), commits))
+		if commits {
+			receive(t, db, r, "commits-true", "done")
+		}
+	}
+	search := payloadsWith(db, "4711")
+	search.Kafka.Brokers = testkit.Kafka(t)
+	require.Equal(t, []string{"commits-true"}, findAll(t, search))
+
+	down, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	search.Kafka.Brokers = []string{down.Addr().String()}
+	require.NoError(t, down.Close())
+	receive(t, db, plainRecord(topic, "failed", "order 4711"), "failed", "dead")
+	found, err := search.Find(t.Context())
+	require.NoError(t, err)
+	require.Len(t, found.Events, 1)
+	require.Equal(t, []string{topic}, found.Unsearched.Topics())
 }
