@@ -32,7 +32,7 @@ func TestUpkeepThatFallsBehindIsWarnedOf(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
 		values (gen_random_uuid(), 'done', pg_current_snapshot(), '0/0', millrace.anchor(), now(), '{}', '{}', true);
 		insert into millrace.retention_pace select at, at, 0, 0, 1800 from (select now() - interval '1 hour' as at) t`)
-	pace(doctor.Warning, "1.0 written, 1.0 proven, 0.5 deleted. Events are 24h")
+	pace(doctor.Warning, "1.0 written, 1.0 proven, 0.5 deleted. Events are 24 h past")
 
 	testkit.Exec(t, db, "update millrace.retention_pace set deleted = 7200")
 	pace(doctor.OK, "does not fall further behind")
