@@ -106,7 +106,9 @@ func (b *bank) awaitEffects() {
 }
 
 func (b *bank) judge() {
-	none := func(what, query string) { assert.Empty(testkit.Promise(b.t), testkit.Column[int](b.t, b.db, query), what) }
+	none := func(what, query string) {
+		assert.Empty(testkit.Promise(b.t), testkit.Column[int](b.t, b.db, query), what)
+	}
 	none("lost deposits", "select n from placed except select n from effect")
 	none("accounts out of order", `select account from (select account, n, min(seq) as seq from effect group by account, n) as first_effect
 		group by account having array_agg(n order by seq) <> array_agg(n order by n)`)
