@@ -28,7 +28,9 @@ func ModeOfPQ(config pq.Config, err error) (string, error) {
 
 // ModeOfPGX returns the sslmode that pgx would use for a single host.
 func ModeOfPGX(config *pgconn.Config) string {
-	switch hasFallback := len(config.Fallbacks) > 0; {
+	// The fallbacks also list further hosts, which have the same mode.
+	isOther := func(f *pgconn.FallbackConfig) bool { return (f.TLSConfig == nil) != (config.TLSConfig == nil) }
+	switch hasFallback := slices.ContainsFunc(config.Fallbacks, isOther); {
 	case config.TLSConfig == nil && hasFallback:
 		return "allow"
 	case config.TLSConfig == nil:
