@@ -26,7 +26,7 @@ func ModeOfPQ(config pq.Config, err error) (string, error) {
 	return string(cmp.Or(config.SSLMode, pq.SSLModeRequire)), err
 }
 
-// ModeOfPGX returns the sslmode that pgx would use for a single host.
+// ModeOfPGX returns the sslmode that pgx would use.
 func ModeOfPGX(config *pgconn.Config) string {
 	// The fallbacks also list further hosts, which have the same mode.
 	isOther := func(f *pgconn.FallbackConfig) bool { return (f.TLSConfig == nil) != (config.TLSConfig == nil) }

@@ -60,7 +60,7 @@ func TestInputOfCommands(t *testing.T) {
 		require.Contains(t, correct(1, strings.Repeat("1", 3<<20)), "too large")
 		correct(0, "text", "--raw", "--dry-run")
 		correct(0, "\xff\xfe[\x002\x00]\x00", "--event-id", "mended")
-		require.Equal(t, "[2]", testkit.Scan[string](t, db, "select payload from millrace.outbox where event_id = 'mended'"))
+		require.Equal(t, "[2]", testkit.Scan[string](t, db, "select payload from millrace.inbox where event_id = 'mended'"))
 	})
 	t.Run("flags are read as typed", func(t *testing.T) {
 		do := operate(t, dsn)
