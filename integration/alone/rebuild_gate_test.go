@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -36,6 +37,9 @@ func TestARebuildKnowsWhetherTheArchiveIsComplete(t *testing.T) {
 		_, err = reconciler.Run(t.Context())
 		require.NoError(t, err)
 		cleaner, err := retention.NewCleaner(db, retention.Config{Archive: archive}, nil)
+		require.NoError(t, err)
+		by := inbox.By{Actor: "test", Reason: "the topic has no consumer yet"}
+		_, err = cleaner.ForgetTopic(t.Context(), deposited.Topic, retention.ForgetTopicConfig{Override: true}, by)
 		require.NoError(t, err)
 		report, err := cleaner.Clean(t.Context())
 		require.NoError(t, err)
