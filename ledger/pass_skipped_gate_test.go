@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -242,7 +243,11 @@ func (g *group) end() int64 {
 // drain runs the consumer on db until the group has committed the end of the topic.
 func (g *group) drain(db *sql.DB) {
 	g.t.Helper()
-	p, err := pipeline.New(db, pipeline.Config{Connection: g.connection(), ConsumeOnly: true, Subscriber: g.subscriber}, nil)
+	store, err := inbox.NewStore(db, inbox.Config{})
+	require.NoError(g.t, err)
+	subscriber := g.subscriber
+	subscriber.OffsetStore = struct{ *inbox.Store }{store} // with the inbox's own store, a pipeline refuses another database's offsets
+	p, err := pipeline.New(db, pipeline.Config{Connection: g.connection(), ConsumeOnly: true, Subscriber: subscriber}, nil)
 	require.NoError(g.t, err)
 	require.NoError(g.t, p.Handle(g.name, g.topic, func(*message.Message) error { return nil }))
 	ended := make(chan error, 1)

@@ -91,6 +91,6 @@ func TestAClaimIsRenewedWhileItsHandlerRuns(t *testing.T) {
 	before := claimEnd()
 	s.eventually("the claim is renewed", func() bool { return claimEnd().After(before) })
 	release()
-	s.awaitRows("done", 1)
+	s.awaitRows("dead", 1) // its nil comes after the time limit
 	require.Len(t, s.seen(), 2)
 }

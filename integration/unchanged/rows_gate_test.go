@@ -113,7 +113,8 @@ func TestAnOperatorsChangeReachesTheEventsThatWereAskedFor(t *testing.T) {
 	onBothBrokers(t, func(t *testing.T, s *service) {
 		s.backlog(series("a", 0, 300)...)
 		hold, entered, release := holdAt(t, "a-200")
-		var mended atomic.Bool
+		holdReplay, replayRuns, releaseReplay := holdAt(t, "a-0")
+		defer releaseReplay()
 		beside := handlers.ConsumerConfig{Parallelism: 2} // or the replay would wait for the handler that is held
 		s.startNoting(beside, func(msg *message.Message) error {
 			switch {
@@ -121,19 +122,17 @@ func TestAnOperatorsChangeReachesTheEventsThatWereAskedFor(t *testing.T) {
 				return hold(msg)
 			case s.runsOf("a-0") == 1:
 				return event.Permanent(errNotYet)
-			case !mended.Load():
-				return errNotYet
 			}
-			return nil
+			return holdReplay(msg)
 		})
 		await(t, entered, "the handler runs")
 		s.awaitRows("done", 199)
 		require.NoError(t, s.store.Replay(t.Context(), s.name, "a-0", operator))
-		s.eventually("the replay runs", func() bool { return s.runsOf("a-0") > 1 })
+		await(t, replayRuns, "the replay runs")
 		release()
-		s.awaitRows("blocked", 99)
-		require.Zero(testkit.Promise(t), s.runsOf("a-201"))
-		mended.Store(true)
+		s.awaitRows("done", 200)
+		testkit.Never(t, func() bool { return s.runsOf("a-201") > 0 }, 500*time.Millisecond, tick, "an event has overtaken the replay")
+		releaseReplay()
 		s.awaitRows("done", 300)
 		require.Equal(testkit.Promise(t), series("a", 1, 300), slices.DeleteFunc(s.seen(), func(p string) bool { return p == "a-0" }))
 	})

@@ -55,7 +55,8 @@ begin
   for t in select oid from pg_class where relnamespace = 'millrace'::regnamespace and relkind = 'r' and relname <> 'incarnation' loop
     execute format('select exists (select from %s)', t) into filled;
     continue when filled;
-    execute (select format('insert into %s (%s) values (%s)', t, string_agg(quote_ident(attname), ', '),
+    execute (select format(case count(*) when 0 then 'insert into %s default values' else 'insert into %s (%s) values (%s)' end,
+                           t, string_agg(quote_ident(attname), ', '),
                            string_agg(quote_literal(case when typname = 'uuid' then gen_random_uuid()::text when typcategory = 'D' then 'now'
                                                          when typcategory = 'A' or typname = 'jsonb' then '{}' else '1' end), ', '))
                from pg_attribute join pg_type y on y.oid = atttypid
