@@ -378,11 +378,13 @@ func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 	messages, err := subscriber.Subscribe(t.Context(), b.topic)
 	require.NoError(t, err)
 	b.send(5)
-	for n := 10; n < 15; n++ {
+	var received []string
+	for range 5 {
 		msg := testkit.Receive(t, messages)
-		require.Equal(t, strconv.Itoa(n), string(msg.Payload))
+		received = append(received, string(msg.Payload))
 		msg.Ack()
 	}
+	require.ElementsMatch(t, []string{"10", "11", "12", "13", "14"}, received) // their keys differ
 	b.awaitCommitted()
 	require.NoError(t, subscriber.Close())
 	require.Contains(t, b.errors(), foreignLine)
