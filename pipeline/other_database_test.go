@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -66,9 +65,9 @@ func TestAnotherPipelinesPublisherWritesOnlyWhereItsEventsArrive(t *testing.T) {
 			written := testkit.Scan[int](t, db, "select (select count(*) from millrace.outbox) + (select count(*) from millrace.outbox_timer)")
 			for way, err := range results {
 				if c.arrives {
-					assert.NoError(t, err, way)
+					require.NoError(t, err, way)
 				} else {
-					assert.ErrorContains(t, err, "the transaction is on another database", way)
+					require.ErrorContains(t, err, "the transaction is on another database", way)
 				}
 			}
 			if c.arrives {

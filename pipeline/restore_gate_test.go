@@ -384,7 +384,7 @@ func TestAnotherDatabasesOffsetIsLoggedOrRefused(t *testing.T) {
 		received = append(received, string(msg.Payload))
 		msg.Ack()
 	}
-	require.ElementsMatch(t, []string{"10", "11", "12", "13", "14"}, received) // their keys differ
+	require.ElementsMatch(t, []string{"10", "11", "12", "13", "14"}, received) // records without a key have no order here
 	b.awaitCommitted()
 	require.NoError(t, subscriber.Close())
 	require.Contains(t, b.errors(), foreignLine)

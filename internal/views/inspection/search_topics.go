@@ -36,7 +36,7 @@ const (
 )
 
 // ErrNoKafka is why a search without brokers leaves out topics.
-var ErrNoKafka = errors.New("Kafka's address is not set") //nolint:staticcheck // a name
+var ErrNoKafka = errors.New("Kafka's address is not set")
 
 // Unsearched names the topics whose handled events a search has left out, with the reason for each.
 type Unsearched map[string]error

@@ -79,7 +79,7 @@ func (d *Direct) query(ctx context.Context, query string, args []any) (*sql.Rows
 	if d == nil {
 		return nil, false
 	}
-	stmt, err := d.statement(ctx, query) //nolint:sqlclosecheck // kept until the connection closes
+	stmt, err := d.statement(ctx, query)
 	if err != nil {
 		return nil, false
 	}
