@@ -23,8 +23,8 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
-	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/router"
 )
 
 func TestRecordsThatAnotherDatabaseTookAreNamedUntilTheyAreReadAgain(t *testing.T) {
@@ -240,14 +240,15 @@ func (g *group) end() int64 {
 	return ends[g.topic][0].Offset
 }
 
-// drain runs the consumer on db until the group has committed the end of the topic.
+// drain runs the consumer on db until the group has committed the end of the topic. A pipeline would refuse another database's offsets.
 func (g *group) drain(db *sql.DB) {
 	g.t.Helper()
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(g.t, err)
-	subscriber := g.subscriber
-	subscriber.OffsetStore = struct{ *inbox.Store }{store} // with the inbox's own store, a pipeline refuses another database's offsets
-	p, err := pipeline.New(db, pipeline.Config{Connection: g.connection(), ConsumeOnly: true, Subscriber: subscriber}, nil)
+	config := g.subscriber
+	config.Connection, config.ConsumerGroup, config.OffsetStore = g.connection(), g.name, store
+	subscribe := func(string, string) (message.Subscriber, error) { return kafka.NewSubscriber(config, nil) }
+	p, err := router.New(db, router.Config{SubscriberConstructor: subscribe, ConsumeOnly: true}, nil)
 	require.NoError(g.t, err)
 	require.NoError(g.t, p.Handle(g.name, g.topic, func(*message.Message) error { return nil }))
 	ended := make(chan error, 1)
