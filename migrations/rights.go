@@ -253,7 +253,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),
 		on("outbox_kafka", "SELECT"), on("outbox_kafka", "INSERT UPDATE", "cluster_id"),
-		// The publish command remembers a file that had refused lines.
+		// The publish command reads these two tables. Up to version 0.13.0, it also writes them.
 		on("publish_run", "SELECT INSERT DELETE"), on("publish_run", "UPDATE", "head witness complete"), on("publish_number", "SELECT INSERT DELETE"),
 		// A correction is a new event.
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
