@@ -39,10 +39,10 @@ func IsPermanent(err error) bool {
 // waits in the inbox for this time, at most for a day, and is delivered again. This works even if you have not configured
 // middleware.Park. Park.Policy decides whether later events of its key wait.
 //
-// The error does not count as a failed attempt, but each wait counts as one of Park.MaxRounds. If MaxRounds is 0, the limit is the
-// time Park.For. Without both, it is a day of retries under a pipeline's Middleware or in a handlers.Call route, and 100 waits in a
-// chain of your own. Other handlers of Consume and Handle have both: the day, and at least 100 waits. Beyond the limit, the event becomes
-// a dead letter.
+// The error does not count as a failed attempt, but each wait counts as one of Park.MaxRounds. If MaxRounds is 0, the limit is the time
+// Park.For. Without either setting, the limit is a day under a pipeline's Middleware or in a handlers.Call route, and 100 waits in a
+// chain of your own. Other handlers of Consume and Handle get a day or 100 waits, whichever lasts longer. Beyond the limit, the event
+// becomes a dead letter.
 //
 // RetryAfter has no effect on an error that is also marked as [Permanent]. It also has no effect where nothing can park the event, as
 // in your own chain of middleware without middleware.DeadLetter.

@@ -11,7 +11,7 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// followTime is how long wrappedKafka uses one reading of the row. Other relays notice a change as late.
+// followTime is how long wrappedKafka uses one reading of the row. Other relays take as long to notice a change.
 const followTime = 3 * time.Second
 
 // wrappedKafka lets a kafka.Publisher inside a user's wrapper follow the outbox's partitioner. It stores nothing and compares no

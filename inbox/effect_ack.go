@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 )
 
-// ackWatch is a context that ends just after its parent. In between, it looks for the ack. So it never takes a handler's reaction to the
-// cancellation for its cause.
+// ackWatch is a context that ends just after its parent. In between, it looks for the ack. So an ack that only reacts to the
+// cancellation never counts as the cause of that cancellation.
 type ackWatch struct {
 	context.Context                 //nolint:containedctx // it is a context
 	gate            context.Context //nolint:containedctx // ends once unheard is set

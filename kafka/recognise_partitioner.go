@@ -79,5 +79,5 @@ func (f *fits) best() Partitioner {
 	return PartitionerSarama
 }
 
-// unclear reports whether the choice may move a key, which it cannot if both partitioners fit every record.
+// unclear reports whether the choice of a partitioner may move a key. No key moves if both partitioners fit every record.
 func (f *fits) unclear() bool { return min(f.java, f.sarama) < f.all }

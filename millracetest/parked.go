@@ -18,7 +18,8 @@ type parking struct {
 }
 
 // judgeParked fails the test for an event that a broken handler has left parked. A consumer retries it for a day, so the test ends long
-// before the dead letter. A test may leave a failed event parked if it has chosen a limit in Park, a call or a router of its own.
+// before the dead letter. A test may leave a failed event parked if Park has a limit, if the route is a call, or if the test has its own
+// router.
 func (k *Kit) judgeParked(e inbox.DeadLetter) {
 	k.t.Helper()
 	consumer := k.parking[e.Consumer]

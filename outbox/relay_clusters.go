@@ -56,8 +56,8 @@ func (s *Subscriber) checkCluster(ctx context.Context, closing <-chan struct{}) 
 	return nil
 }
 
-// watchCluster ends the session when the outbox gets another cluster, or the brokers turn out to be one. It also lets the forwarder
-// notice another partitioner. It returns when ctx ends.
+// watchCluster ends the session once the outbox's cluster and the brokers' cluster differ. It also lets the forwarder notice another
+// partitioner. It returns when ctx ends.
 func (s *session) watchCluster(ctx context.Context, kafka *transport.Kafka) {
 	var stored string
 	for backoff.Sleep(ctx, s.register.Lease/3) == nil {

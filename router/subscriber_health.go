@@ -10,7 +10,8 @@ import (
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
-// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores broker and chain.
+// Health returns an error unless the consumer's handlers are subscribed. It does not block. It decides readiness, so it ignores faults
+// of the broker and of the user's chain.
 func (s *subscriber) Health() error { return s.router.subscriptionsHealth(s.consumer.name, false) }
 
 func (r *Router) subscriptionsHealth(consumer string, withFlow bool) error {

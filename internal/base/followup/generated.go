@@ -53,7 +53,8 @@ func HandBack(messages, copies []*message.Message) {
 
 func hasGenerated(msg *message.Message) bool { return Generated(msg.UUID, msg.Metadata[idKey]) }
 
-// HasLeft reports whether msg has got its id in a handler's transaction, although tx, which may be nil, is no handler's.
+// HasLeft reports whether a follow-up is published again outside its handler: msg has a derived id, but tx is not a handler's
+// transaction. tx may be nil.
 func HasLeft(tx *sql.Tx, msg *message.Message) bool {
 	const version = 14 // the index of a UUID's version digit: NewID makes 7, and a derived id has 5
 	if !hasGenerated(msg) || msg.UUID[version] == '7' {

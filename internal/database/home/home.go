@@ -55,7 +55,7 @@ func Set(publisher Homed, db *sql.DB, schema string, relay message.Publisher) {
 	h.setDestinations([]string{fmt.Sprintf("schema %s of pool %p", schema, txcontext.Source(db))}, NameOf(relay))
 }
 
-// SetKafka follows Set if the broker is Kafka.
+// SetKafka must be called after Set if the broker is Kafka.
 func SetKafka(publisher Homed, brokers []string) {
 	publisher.home().setDestinations(slices.Sorted(slices.Values(brokers)), KafkaPublisher)
 }

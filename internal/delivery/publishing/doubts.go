@@ -75,7 +75,7 @@ func (d *doubts) keep(topic string, msg *message.Message, id string) {
 	})
 }
 
-// forget needs mu.
+// forget removes one doubt. The caller holds mu.
 func (d *doubts) forget(key string, gone *doubt) {
 	gone.expiry.Stop()
 	if d.of[key] = slices.DeleteFunc(d.of[key], func(other *doubt) bool { return other == gone }); len(d.of[key]) == 0 {
@@ -83,7 +83,8 @@ func (d *doubts) forget(key string, gone *doubt) {
 	}
 }
 
-// subjectOf is equal for messages that differ only in what they say. They share a UUID if it is empty, or is the id of an order.
+// subjectOf is equal for messages with the same topic, UUID and key. Different messages can share a UUID, for example if it is empty or
+// is the id of an order.
 func subjectOf(topic string, msg *message.Message) string {
 	return header.Digest(topic, msg.UUID, msg.Metadata[event.PartitionKeyKey], msg.Metadata[event.AggregateIDKey])
 }

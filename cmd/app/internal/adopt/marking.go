@@ -334,7 +334,7 @@ func (m *marking) settle(ctx context.Context, store *inbox.Store, p *poisoned) e
 	return nil
 }
 
-// repaired reports whether p is a poison message of Millrace's consumer, which has got the event again since.
+// repaired reports whether p is a poison message of Millrace's consumer, and that consumer has got the event again since.
 func (m *marking) repaired(ctx context.Context, p *poisoned) (bool, error) {
 	original := header.OriginalOf(p.event.ID, func(key string) string { return p.event.Headers[key] })
 	if original == "" {

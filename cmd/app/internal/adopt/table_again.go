@@ -13,8 +13,8 @@ import (
 //go:embed sql/withdraw_returned.sql
 var withdrawReturnedSQL string
 
-// withdrawReturned keeps the consumers from the events that a rollback has given to the old code. On PostgreSQL alone, the log and
-// the inbox still have those events, and would deliver them after a second import.
+// withdrawReturned prevents the consumers from getting the events that a rollback has given to the old code. On PostgreSQL alone, the
+// log and the inbox still have those events, and would deliver them after a second import.
 func (j *job) withdrawReturned(ctx context.Context, tx *sql.Tx, s source, topics []string) error {
 	if alone, err := eventlog.InUse(ctx, tx, j.config.Schema); err != nil || !alone || s.adopted() {
 		return err
