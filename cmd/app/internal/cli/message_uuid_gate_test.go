@@ -45,6 +45,8 @@ func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
 		require.Equal(t, []any{ids["good"], "done", true}, []any{found.ids(), found.Events[0].State, found.Complete}, line)
 	}
 	require.Equal(t, ids["bad"], search("--uuid bad"+brokers).ids())
+	require.Contains(t, do(0, "event search --id bad").stderr, "event search --uuid bad")
+	require.NotContains(t, do(0, "event search --id "+ids["bad"]).stderr, "--uuid")
 	require.Contains(t, do(5, "event trace late"+brokers).stderr, "partition 0, offset 4")
 
 	require.Contains(t, do(5, "event trace good").stderr, "MILLRACE_KAFKA_BROKERS")

@@ -32,6 +32,18 @@ func TestAFlagThatIsThereWithoutAValuePicksNothing(t *testing.T) {
 	}
 }
 
+func TestAWrongCommandLineLeadsToTheRightOne(t *testing.T) {
+	t.Parallel()
+	for line, meant := range map[string]string{
+		"console":           "millrace run --roles console",
+		"event search 4711": "millrace event search --uuid 4711",
+	} {
+		done := run(t, command(t, millrace, []string{nobodyThere}, strings.Fields(line)...))
+		require.Equal(t, 2, done.code, line)
+		require.Contains(t, done.stderr, meant)
+	}
+}
+
 const (
 	canary         = "canary-5f2d"
 	metadataCanary = "metadata-canary-71c4" // which "outbox show" is for showing, too

@@ -68,6 +68,9 @@ var synonyms = map[string][]string{
 // unknownCommand suggests commands with a similar name or meaning: first from the group, then from anywhere.
 func unknownCommand(group *cobra.Command, args []string) error {
 	message := fmt.Sprintf("unknown command %q for %q.", args[0], group.CommandPath())
+	if args[0] == "console" { // a role, whose nearest command would be "consume"
+		return errors.New(message + try([]string{group.Root().Name() + " run --roles console"}))
+	}
 	for _, commands := range [][]*cobra.Command{group.Commands(), group.Root().Commands(), below(group.Root())} {
 		var meant []string
 		nearest := usertext.Nearest(args[0], commandNames(commands))
@@ -120,7 +123,7 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	var meant []string
-	for _, name := range []string{"aggregate", "contains", "consumer", "topic", "group", "from", "archive", "case", "roles", "run"} {
+	for _, name := range []string{"aggregate", "contains", "uuid", "consumer", "topic", "group", "from", "archive", "case", "roles", "run"} {
 		if f := cmd.Flags().Lookup(name); f != nil && !f.Changed {
 			meant = append(meant, fmt.Sprintf("%s --%s %s", cmd.CommandPath(), name, args[0]))
 		}
