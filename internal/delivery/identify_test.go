@@ -65,3 +65,18 @@ func TestOnlyAnotherSubscribersMessageWithoutAnIDBypassesTheInboxAsAnEnvelope(t 
 	})
 	require.False(testkit.Promise(t), bypassed)
 }
+
+func TestAParkedEventKeepsAUUIDThatIsNotItsID(t *testing.T) {
+	t.Parallel()
+	for name, metadata := range map[string]message.Metadata{"an event_id": {event.IDKey: "e1", event.TypeKey: placed}, "no metadata": nil} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t)
+			s.park, s.err = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}, errDeclined
+			msg := record(t.Context(), "own", "{}")
+			msg.Metadata = metadata
+			s.earlier(s.start(metadata[event.TypeKey]), msg)
+			require.Equal(t, "own", s.nextRound().UUID)
+		})
+	}
+}
