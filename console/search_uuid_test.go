@@ -1,8 +1,10 @@
 package console_test
 
 import (
+	"net"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,6 +46,28 @@ func TestAnotherProducersHandledEventIsFoundInItsTopic(t *testing.T) {
 		require.Empty(t, s.send(console.Viewer, path, "").Header().Get("Location"), "a UUID is a hidden header")
 	}
 	require.Contains(t, s.expect(http.StatusOK, "payloads", "contains="+url.QueryEscape(`"order": 4711`)), "done in billing")
+}
+
+func TestASearchForATenantDoesNotWaitForKafka(t *testing.T) {
+	t.Parallel()
+	const tenant = "73d5d7f9-2efe-484f-9b72-981d4d762e6d"
+	broker, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, broker.Close()) })
+	var asked atomic.Bool
+	go func() {
+		for conn, err := broker.Accept(); err == nil; conn, err = broker.Accept() {
+			asked.Store(true)
+			_ = conn.Close() // nothing was written
+		}
+	}()
+	s := &site{t: t}
+	s.db, s.dsn = testkit.MigratedDatabase(t)
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash) values ('billing', 'foreign', 'done', 'payments', 0, 0, '')`)
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, tenant, payload) values ('own', 'orders', $1, '')`, tenant)
+	s.serve(s.db, console.Config{Connection: kafka.Connection{Brokers: []string{broker.Addr().String()}}})
+	require.Contains(t, s.send(console.Operator, "search?q="+tenant, "").Header().Get("Location"), "tenant="+tenant)
+	require.False(t, asked.Load())
 }
 
 func TestAParkedEventIsShownAsRunningWhileItIsClaimed(t *testing.T) {
