@@ -135,3 +135,34 @@ func TestASearchLeavesOutAbortedRecordsAndOutlastsAKafkaThatIsDown(t *testing.T)
 	require.Len(t, found.Events, 1)
 	require.Equal(t, []string{topic}, found.Unsearched.Topics())
 }
+
+// silentKafka accepts connections, and never answers.
+func silentKafka(t *testing.T) kafka.Connection {
+	t.Helper()
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, silent.Close()) })
+	return kafka.Connection{Brokers: []string{silent.Addr().String()}}
+}
+
+func TestTheLookupOfAnUnknownIDSoonGivesUpASilentKafka(t *testing.T) {
+	t.Parallel()
+	db, silent := testkit.Migrated(t), silentKafka(t)
+	receive(t, db, plainRecord("payments", "u-1", "{}"), "u-1", "done")
+	var asked time.Time
+	found, err := inspection.Messages{DB: db, Schema: migrations.DefaultSchema, Timeout: time.Second, Kafka: func() (kafka.Connection, error) {
+		asked = time.Now()
+		return silent, nil
+	}}.Find(t.Context(), "unknown")
+	require.NoError(t, err)
+	require.Equal(t, []string{"payments"}, found.Kafka.Unsearched.Topics())
+	require.Less(t, time.Since(asked), 9*time.Second)
+}
+
+func TestAContinuedSearchOfTopicsNeedsTheRightToReadPayloads(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	peer := inspection.Search{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Peer)), Schema: migrations.DefaultSchema}
+	_, err := inspection.Topics{Search: peer, Text: "4711", UUIDs: []string{"u-1"}, Limit: 1, From: "k0k"}.Find(t.Context())
+	require.ErrorIs(t, err, inspection.ErrPayloadsHidden)
+}

@@ -92,7 +92,7 @@ func (p Payloads) Find(ctx context.Context) (Found, error) {
 		return Found{}, err
 	}
 	w := &walk{Payloads: p, at: at, size: firstStep}
-	if err := p.checkRights(ctx); err != nil {
+	if err := p.search().checkPayloadRights(ctx); err != nil {
 		return Found{}, err
 	}
 	if w.topics, err = p.search().ForeignTopics(ctx, p.Filter.Topic); err != nil {
@@ -115,7 +115,7 @@ func (p Payloads) Find(ctx context.Context) (Found, error) {
 
 // Among returns those of the ids whose events contain the text. It uses only DB, Schema and Text.
 func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, err error) {
-	if err := p.checkRights(ctx); err != nil {
+	if err := p.search().checkPayloadRights(ctx); err != nil {
 		return nil, err
 	}
 	w := &walk{Payloads: p, size: firstStep}
@@ -137,8 +137,8 @@ func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, er
 
 func (p Payloads) search() Search { return Search{DB: p.DB, Schema: p.Schema} }
 
-func (p Payloads) checkRights(ctx context.Context) error {
-	_, err := collect[bool](ctx, p.search(), mayReadPayloadsSQL)
+func (s Search) checkPayloadRights(ctx context.Context) error {
+	_, err := collect[bool](ctx, s, mayReadPayloadsSQL)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
 		return fmt.Errorf("%w: %w", ErrPayloadsHidden, err)
 	}

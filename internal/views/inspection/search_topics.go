@@ -83,7 +83,8 @@ type Topics struct {
 	Timeout  time.Duration // no further step begins after it
 	Progress func(Found)   // if set, it is called after each step
 
-	enough func(Found) bool // if set, it can end the search after a step
+	enough   func(Found) bool // if set, it can end the search after a step
+	patience time.Duration    // if set, it replaces kafkaPatience for the first question
 }
 
 // Find ends when it has Limit events, or after Timeout. A topic that Kafka does not deliver is no error, but
@@ -94,6 +95,11 @@ func (t Topics) Find(ctx context.Context) (Found, error) {
 		var err error
 		if at, err = parsePlace(t.From); err != nil || at.Part != inTopics {
 			return Found{}, ErrPlace
+		}
+	}
+	if t.Text != "" {
+		if err := t.checkPayloadRights(ctx); err != nil {
+			return Found{}, err
 		}
 	}
 	names, err := t.ForeignTopics(ctx, t.Filter.Topic)
@@ -153,7 +159,7 @@ func patient(ctx context.Context, limit time.Duration) (context.Context, context
 func (w *topicWalk) begin(ctx context.Context, names []string) error {
 	failure := ErrNoKafka
 	if len(w.Kafka.Brokers) > 0 && len(names) > 0 {
-		asking, cancel := patient(ctx, kafkaPatience)
+		asking, cancel := patient(ctx, cmp.Or(w.patience, kafkaPatience))
 		defer cancel()
 		var refused map[string]error
 		w.unread, refused, failure = records.Spans(asking, w.Kafka, names, w.Filter.Since, w.Filter.Until)

@@ -27,6 +27,9 @@ var (
 // maxPerUUID is how many events of one UUID a lookup takes from Kafka. A producer may give all its messages the same.
 const maxPerUUID = 10
 
+// lookupPatience is how long a lookup waits for Kafka's first answer. Each unknown id causes a lookup, also while Kafka is down.
+const lookupPatience = 3 * time.Second
+
 // Messages looks up received events by their message's UUID.
 type Messages struct {
 	DB       *sql.DB
@@ -127,7 +130,7 @@ func (m Messages) Stored(ctx context.Context, uuids ...string) (map[string][]str
 
 // inTopics reads until each UUID has a record.
 func (m Messages) inTopics(ctx context.Context, uuids []string, found *Lookup) error {
-	topics := Topics{Search: Search{DB: m.DB, Schema: m.Schema}, UUIDs: uuids, Limit: maxPerUUID * len(uuids), Timeout: m.Timeout}
+	topics := Topics{Search: Search{DB: m.DB, Schema: m.Schema}, UUIDs: uuids, Limit: maxPerUUID * len(uuids), Timeout: m.Timeout, patience: lookupPatience}
 	topics.enough = func(f Found) bool {
 		return !slices.ContainsFunc(uuids, func(uuid string) bool {
 			return !slices.ContainsFunc(f.Events, func(e Event) bool { return e.answers(uuid) })
