@@ -1,6 +1,6 @@
 package console
 
-// This file finds other producers' events by their message's UUID, also those that only Kafka knows it of.
+// This file finds other producers' events by their message's UUID, even if only Kafka still has that UUID.
 
 import (
 	"context"

@@ -61,7 +61,7 @@ func (l Lookup) WithoutRow(uuid string) (Event, bool) {
 
 func (e Event) answers(uuid string) bool { return e.Record.UUID == uuid || e.ID == uuid }
 
-// Find leaves out a text that is the id of an inbox row or of a stuck event, because an id comes before a UUID. It reads topics only for
+// Find leaves out a text that is the id of an inbox row or of a stuck event, because an id takes precedence over a UUID. It reads topics only for
 // texts that the database does not know at all.
 func (m Messages) Find(ctx context.Context, texts ...string) (Lookup, error) {
 	texts = slices.DeleteFunc(slices.Clone(texts), func(text string) bool { return text == "" || !postgres.IsText(text+m.Consumer) })
