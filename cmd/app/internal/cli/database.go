@@ -39,7 +39,7 @@ func (a *app) onDatabase(f func(ctx context.Context, d database, args []string) 
 	})
 }
 
-// byUUID finds the events of one consumer, or with "" those of all.
+// byUUID finds a consumer's events by their UUID. An empty name means all consumers.
 func (d database) byUUID(consumer string) command.Received {
 	return command.Received{App: d.app.App, DB: d.db, Config: d.config, Consumer: consumer}
 }

@@ -7,12 +7,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/retention"
 )
 
 func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
@@ -84,4 +88,28 @@ func TestAParkedEventThatRunsHasNoNextAttempt(t *testing.T) {
 	require.Equal(t, 1, strings.Count(do(0, "dlq", "list", "--state", "parked").stdout, "running"))
 	require.Contains(t, do(0, "dlq", "show", "claimed").stdout, "running")
 	require.NotContains(t, do(0, "dlq", "show", "failed-again").stdout, "running")
+}
+
+func TestEraseTakesAnArchivedIDBeforeAnotherEventsUUID(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload, created_at) values ('archived', 'orders', 'x', now() - interval '1 day')`)
+	relay, err := forwarder.NewForwarder(db, gochannel.NewGoChannel(gochannel.Config{}, nil), forwarder.Config{}, nil)
+	require.NoError(t, err)
+	_, err = relay.RunOnce(t.Context(), 1)
+	require.NoError(t, err)
+	testkit.Exec(t, db, `insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+		values (gen_random_uuid(), 'done', pg_current_snapshot(), '0/0', millrace.anchor(), clock_timestamp(), '{}', '{"topics":[]}', true)`)
+	cleaner, err := retention.NewCleaner(db, retention.Config{Outbox: time.Hour, Archive: t.TempDir()}, nil)
+	require.NoError(t, err)
+	cleaned, err := cleaner.Clean(t.Context())
+	require.NoError(t, err)
+	require.NotEmpty(t, cleaned.Files)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers)
+		select 'billing', id, 'dead', 'payments', '', 'y', jsonb_build_object('millrace_uuid', uuid)
+		  from (values ('namesake', 'archived'), ('other', 'only-a-uuid')) v (id, uuid)`)
+
+	var report erasure.Report
+	operate(t, dsn)(0, "erase", "--event", "archived", "--event", "only-a-uuid", "--discard", "--dry-run", "--json").document(t, &report)
+	require.ElementsMatch(t, []string{"archived", "other"}, report.EventIDs)
 }
