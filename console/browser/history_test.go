@@ -133,6 +133,42 @@ func TestBackAndReloadKeepASearchOutOfTheAddress(t *testing.T) {
 	})
 }
 
+// action is a form of the console. The statement before gives it something to change, and a field leads to a preview.
+type action struct{ before, path, field, text string }
+
+func (s *shop) applyOnce(a action) {
+	s.t.Helper()
+	s.t.Log(a.path)
+	if a.before != "" {
+		s.exec(a.before)
+	}
+	s.open("/operator/" + a.path)
+	if a.field != "" {
+		s.fill(a.field, a.text)
+		s.press("#preview")
+	}
+	s.confirmOnce("private")
+}
+
+// confirmOnce confirms the page's action, and checks that Back and Reload keep its reason and do not repeat it.
+func (s *shop) confirmOnce(reason string) {
+	s.t.Helper()
+	s.confirm(" ") // the console refuses this reason, and its answer is a posted page
+	s.see("[role=alert]", "Give a reason")
+	s.fill("reason", reason)
+	s.stays(func() { s.holds("reason", reason) })
+	s.press("#apply")
+	s.see("[role=status]", "saved")
+	const audited = "select count(*) from millrace.audit where action <> 'inbox.replay'" // a replay writes those later
+	changes := testkit.Scan[int](s.t, s.db, audited)
+	s.reload()
+	s.back()
+	s.reload()
+	s.back()
+	require.Equal(s.t, changes, testkit.Scan[int](s.t, s.db, audited))
+	s.noAddressHas(reason)
+}
+
 func TestBackAndReloadRepeatNoAction(t *testing.T) {
 	t.Parallel()
 	atBothWidths(t, func(t *testing.T, s *shop) {
@@ -141,7 +177,7 @@ func TestBackAndReloadRepeatNoAction(t *testing.T) {
 		id := s.place("1", "Euro")
 		s.place("2", "gone")
 		s.await(2, "millrace.inbox where state in ('dead', 'parked')")
-		for _, action := range []struct{ path, field, text string }{
+		for _, a := range []action{
 			{path: "dlq-assign?consumer=" + s.billing, field: "to", text: "private team"},
 			{path: "dlq-replay?consumer=" + s.billing + "&event=" + id},
 			{path: "dlq-retry?consumer=" + s.billing},
@@ -152,27 +188,45 @@ func TestBackAndReloadRepeatNoAction(t *testing.T) {
 			{path: "outbox-pause", field: "name", text: s.topic},
 			{path: "outbox-resume?topic=" + s.topic},
 		} {
-			t.Log(action.path)
-			s.open("/operator/" + action.path)
-			if action.field != "" {
-				s.fill(action.field, action.text)
-				s.press("#preview")
-			}
-			s.confirm(" ") // the console refuses this reason, and its answer is a posted page
-			s.see("[role=alert]", "Give a reason")
-			s.fill("reason", "private")
-			s.stays(func() { s.holds("reason", "private") })
-			s.press("#apply")
-			s.see("[role=status]", "saved")
-			const audited = "select count(*) from millrace.audit where action <> 'inbox.replay'" // a replay writes those later
-			changes := testkit.Scan[int](t, s.db, audited)
-			s.reload()
-			s.back()
-			s.reload()
-			s.back()
-			require.Equal(t, changes, testkit.Scan[int](t, s.db, audited))
+			s.applyOnce(a)
 		}
-		s.noAddressHas("private")
+	})
+}
+
+func TestBackAndReloadRepeatNoRareAction(t *testing.T) {
+	t.Parallel()
+	const (
+		job        = "00000000-0000-4000-8000-000000000001"
+		other      = "00000000-0000-4000-8000-000000000002"
+		quarantine = `with e as (insert into millrace.outbox (event_id, topic, partition_key) values ('%[1]s', 'orders', '%[1]s') returning *)
+			insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks)
+			select shard, position, event_id, topic, partition_key, 'quarantined', true from e`
+	)
+	atBothWidths(t, func(t *testing.T, s *shop) {
+		s.place("0", "EUR")
+		s.await(1, "invoice")
+		require.NoError(t, s.pipeline.Close()) // or it would work on these rows
+		for _, a := range []action{
+			{path: "outbox-retry?event=a", before: fmt.Sprintf(quarantine, "a")},
+			{path: "outbox-skip?event=b", before: fmt.Sprintf(quarantine, "b")},
+			{path: "outbox-discard?event=c", before: fmt.Sprintf(quarantine, "c")},
+			{path: "timers-cancel?id=1", before: `insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at)
+				values ('orders', 'timeout', 'k', 't', now() + interval '1 h')`},
+			{path: "calls-record?consumer=mail&event=d&step=charge", field: "outcome", text: "private receipt", before: `
+				insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, deaths) values ('mail', 'd', 'dead', 'orders', '', '{}', 1);
+				insert into millrace.external_effect (consumer, event_id, step, idempotency_key, state) values ('mail', 'd', 'charge', 'key', 'begun')`},
+			{path: "job-stop?id=" + job, before: `insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
+				values ('` + job + `', 'running', '{}', 'bob', 'mended', 50, 0.5)`},
+			{path: "dlq-resume?id=" + job},
+			{path: "job-cancel?id=" + other, before: `insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
+				values ('` + other + `', 'running', '{}', 'bob', 'mended', 50, 0.5)`},
+			{path: "reconcile-explain?kind=no_intent", before: `with run as (
+				insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+				select gen_random_uuid(), 'done', pg_current_snapshot(), pg_current_wal_lsn(), '', clock_timestamp(), '{}', '{}', false returning id)
+				insert into millrace.ledger_finding (run_id, kind, subject) select id, 'no_intent', id::text from run`},
+		} {
+			s.applyOnce(a)
+		}
 	})
 }
 

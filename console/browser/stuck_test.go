@@ -48,7 +48,7 @@ func TestAStuckEventIsFoundSetAsideAndReplayed(t *testing.T) {
 	asText("#stuck")
 	s.press("[href*=dlq-set-aside]")
 	asText("td")
-	s.confirm("no such currency")
+	s.confirmOnce("no such currency")
 	s.await(1, done)
 	s.await(0, "millrace.outbox where topic like '%.dlq'")
 
