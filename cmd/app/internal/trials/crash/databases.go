@@ -90,8 +90,8 @@ func (s *stage) backUp(ctx context.Context) (restore string, err error) {
 	return restore, nil
 }
 
-// twoDatabases lets a consumer with tables of its own join the group: first one that refuses the group's offsets, then one that
-// takes them.
+// twoDatabases lets a consumer with tables of its own join the group: first a pipeline's, which refuses the group's offsets, then
+// one without a pipeline, which takes them.
 func twoDatabases(ctx context.Context, t *turn) error {
 	other := t.name + otherSuffix
 	journal, err := lab.NewJournal(lab.JournalConfig{Schema: other + journalSuffix})
@@ -112,7 +112,7 @@ func twoDatabases(ctx context.Context, t *turn) error {
 	}
 	logged := 0
 	for n, schema := range []string{other, t.name} {
-		consumer, err := t.round(ctx, 2+n, workerSpec{Schema: schema})
+		consumer, err := t.round(ctx, 2+n, workerSpec{Schema: schema, Way: onBare})
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (t *turn) refused(ctx context.Context, schema string) error {
 	if err := t.send(ctx, 1); err != nil {
 		return err
 	}
-	consumer, err := t.start(workerSpec{Role: consumerRole, Schema: schema, Refuse: true})
+	consumer, err := t.start(workerSpec{Role: consumerRole, Schema: schema})
 	if err != nil {
 		return err
 	}

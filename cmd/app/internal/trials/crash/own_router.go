@@ -22,6 +22,7 @@ type way string
 
 const (
 	onPipeline   way = "pipeline"        // the pipeline's own router
+	onBare       way = "bare"            // a user's router on kafka.Subscriber, without a pipeline
 	onSubscriber way = "subscriber"      // a user's router with the pipeline's Middleware and subscriber
 	onStock      way = "watermill-kafka" // a user's router on watermill-kafka's subscriber, with a poison queue
 )
@@ -36,6 +37,22 @@ func (c *consumer) runOnSubscriber(ctx context.Context, p *pipeline.Pipeline) er
 	both.Go(func() error { return p.Run(ctx) })
 	both.Go(func() error { return c.runRouter(ctx, subscriber, p.Middleware) })
 	return both.Wait()
+}
+
+// runOnBare runs a router on kafka.Subscriber. Unlike a pipeline's subscriber, that one only logs the offsets of another database.
+func (c *consumer) runOnBare(ctx context.Context) error {
+	store, err := inbox.NewStore(c.db, inbox.Config{Schema: c.Schema})
+	if err != nil {
+		return err
+	}
+	subscriber, err := kafka.NewSubscriber(kafka.SubscriberConfig{
+		Connection: c.brokers(), ConsumerGroup: c.Group, OffsetStore: store, SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond,
+	}, listener{c.logger, c.worker})
+	if err != nil {
+		return err
+	}
+	dedup := middleware.Dedup{DB: c.db, Schema: c.Schema, Batch: c.Batch, Logger: c.logger}
+	return c.runRouter(ctx, subscriber, dedup.Middleware)
 }
 
 // runOnStock runs a router on watermill-kafka's subscriber.

@@ -169,6 +169,9 @@ func (w *worker) consume(ctx context.Context) error {
 	if w.Way == onStock {
 		return c.runOnStock(ctx)
 	}
+	if w.Way == onBare {
+		return c.runOnBare(ctx)
+	}
 	park, timeout := middleware.Park{}, 10*time.Second
 	if w.Fail == failOnce {
 		timeout = 3 * time.Second // The claim of a parked event lasts this long for each attempt.
@@ -178,7 +181,7 @@ func (w *worker) consume(ctx context.Context) error {
 		Connection: w.brokers(), Schema: w.Schema, ConsumeOnly: true, HandlerTimeout: timeout,
 		Batch: w.Batch, ReplayInterval: 50 * time.Millisecond, CloseTimeout: 5 * time.Second, Park: park,
 		Retry:      middleware.Retry{MaxRetries: 1, InitialInterval: 10 * time.Millisecond},
-		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond, RefuseForeignOffsets: w.Refuse},
+		Subscriber: kafka.SubscriberConfig{SessionTimeout: sessionTimeout, CommitInterval: 100 * time.Millisecond},
 	}
 	if w.OnPostgres {
 		config.Broker, config.Subscriber.SessionTimeout = pipeline.Postgres, lease

@@ -169,10 +169,9 @@ type workerSpec struct {
 	Unsent   bool // acknowledges events before it sends them: the wrong order
 	Mixed    bool // of a batch, one part is accepted, one refused, and of one the answer is lost
 
-	Way    way    // of a consumer; empty means onPipeline
-	Fail   string // how a consumer fails poisoned events: "", failOnce or failAlways
-	Calls  bool   // a consumer has a handlers.Call route
-	Refuse bool   // a consumer refuses the offsets of another database
+	Way   way    // of a consumer; empty means onPipeline
+	Fail  string // how a consumer fails poisoned events: "", failOnce or failAlways
+	Calls bool   // a consumer has a handlers.Call route
 }
 
 // padded says whether some events are larger than others.
