@@ -204,8 +204,10 @@ func present(facts map[string]bool) string {
 	return strings.Join(slices.Sorted(maps.Keys(facts)), " ")
 }
 
+// metadata leaves out the note of a stored event's UUID. Only the records of logTopic have a UUID that differs from their id.
 func metadata(msg *message.Message) string {
-	return strings.Join(slices.Sorted(maps.Keys(msg.Metadata)), " ")
+	names := slices.Sorted(maps.Keys(msg.Metadata))
+	return strings.Join(slices.DeleteFunc(names, func(name string) bool { return name == event.UUIDKey }), " ")
 }
 
 // look notes the consumer's inbox rows.
