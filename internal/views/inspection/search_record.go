@@ -85,14 +85,14 @@ func (f Filter) selects(msg *message.Message, d event.Delivery) bool {
 
 // newMatch tries the ids that the doc comment of package delivery lists.
 func newMatch(msg *message.Message, d event.Delivery) match {
-	id, derived, payload := msg.Metadata[event.IDKey], event.DeriveID(d, msg.Payload), string(msg.Payload)
+	id, derived := msg.Metadata[event.IDKey], event.DeriveID(d, msg.Payload)
 	if event.ValidateID(id) != nil {
 		id = ""
 	}
 	named := cmp.Or(id, msg.UUID)
 	ids := []string{
 		derived, named, outboxrouter.ID(d.Topic, msg.Metadata[outboxrouter.IDHeader]),
-		header.DerivedPrefix + header.Digest(named, d.Topic, payload), "mismatch:" + header.Digest(named, payload),
+		header.SpareID(named, d.Topic, msg.Payload), header.MismatchID(named, msg.Payload),
 	}
 	ids = slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })
 	e := Event{
