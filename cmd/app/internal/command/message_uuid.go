@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -22,7 +21,7 @@ const uuidTimeout = 3 * time.Second
 func (a *App) KafkaIfGiven(c config.Config) (kafka.Connection, error) {
 	for _, name := range []string{"kafka-embedded", "kafka-real"} {
 		if len(c.Kafka.Brokers) == 0 && a.keeps(name) {
-			r, _ := readRecord(filepath.Join(a.StateDir, "running-"+name+".json"))
+			r, _ := readRecord(recordPath(a.StateDir, name))
 			c.Kafka.Brokers = r.Address
 		}
 	}

@@ -219,6 +219,10 @@ type record struct {
 	Source  string   `json:"source"`
 }
 
+func recordPath(stateDir, name string) string {
+	return filepath.Join(stateDir, "running-"+name+".json")
+}
+
 // readRecord returns the zero record unless its service is running.
 func readRecord(path string) (r record, running bool) {
 	content, err := os.ReadFile(path) //nolint:gosec // the operator names the directory
@@ -230,7 +234,7 @@ func readRecord(path string) (r record, running bool) {
 
 // join uses the service that another command has running in the state directory, or starts it.
 func (s *Services) join(stateDir, name string, start func() (record, func() error, error)) (record, error) {
-	path := filepath.Join(stateDir, "running-"+name+".json")
+	path := recordPath(stateDir, name)
 	if r, running := readRecord(path); running {
 		s.Shared = true
 		return r, nil
