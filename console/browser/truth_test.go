@@ -41,6 +41,14 @@ func TestAReplayWhoseEventsFailAgainIsNoSuccessAndNoBadDeploy(t *testing.T) {
 	require.False(t, s.page.MustHas("[href*=consumer-pause]"))
 }
 
+func (s *shop) reconcile() {
+	s.t.Helper()
+	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(s.t)}}, nil)
+	require.NoError(s.t, err)
+	_, err = l.Run(s.t.Context())
+	require.NoError(s.t, err)
+}
+
 func TestReconciliationAndRetentionExplainTheirFigures(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
@@ -49,10 +57,7 @@ func TestReconciliationAndRetentionExplainTheirFigures(t *testing.T) {
 	s.place("3", "gone")
 	s.await(3, "millrace.inbox where state in ('done', 'dead', 'parked')")
 	s.await(4, "millrace.outbox_status where sent_at is not null") // with the copy of the dead letter
-	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
-	require.NoError(t, err)
-	_, err = l.Run(t.Context())
-	require.NoError(t, err)
+	s.reconcile()
 	s.open("/operator/reconciliation")
 	for _, label := range []string{"Handled", "Sent, not yet handled", "Dead letters", ".*copies of dead letters"} {
 		s.see(".figures div", "^"+label+`\s+1$`)
@@ -71,10 +76,7 @@ func TestALateRetentionSaysWhy(t *testing.T) {
 	s.exec(`insert into millrace.outbox (event_id, topic, payload, created_at)
 		select 'e-' || n, $1, '{"currency": "EUR"}', now() - interval '1 day' * case when n <= 2000 then 20 else 1 end from generate_series(1, 2010) n`, s.topic)
 	s.await(2010, "millrace.outbox_status where sent_at is not null")
-	l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
-	require.NoError(t, err)
-	_, err = l.Run(t.Context())
-	require.NoError(t, err)
+	s.reconcile()
 	s.open("/operator/")
 	s.see("main", "Events are 6 days past their age")
 	s.press("main [href$=retention]")
