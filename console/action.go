@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/usertext"
-	"github.com/millrace-go/millrace/job"
+	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/outbox"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
-	"github.com/millrace-go/millrace/job"
+	"github.com/millrace-go/millrace/internal/job"
 )
 
 func (c *console) jobs(ctx context.Context, p *page) (err error) {

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/job"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"

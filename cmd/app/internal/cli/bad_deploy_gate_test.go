@@ -14,10 +14,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/audit"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/job"
+	"github.com/millrace-go/millrace/internal/views/audit"
 	"github.com/millrace-go/millrace/migrations"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/job"
+	"github.com/millrace-go/millrace/internal/job"
 )
 
 const haltCodes = `
