@@ -5,6 +5,7 @@
 // its subscribers, and the other has a pipeline's Subscriber.
 // The tests use only the exported API, so a changed line is a change that users can see.
 // The table runs on Kafka, and with PostgreSQL as the broker. A third chain, on watermill-kafka, runs the scenarios that need no DeadLetter.
+// A consumer with NoTransaction runs those that need neither a transaction nor routes.
 //
 //	go test -tags gate ./integration/parity
 //	go test -tags gate ./integration/parity -run 'TestParity/retry$/OnSlice'

@@ -25,7 +25,7 @@ type kafkaTopic struct {
 
 func newKafkaTopic(r *run) broker {
 	r.topic, r.group = testkit.Topic(r.t, 1), testkit.Group(r.t)
-	if r.way&(subscribed|composed) != 0 { // a pipeline names the group
+	if r.way&(subscribed|composed|noTx) != 0 { // a pipeline names the group
 		r.group = r.name
 	}
 	return kafkaTopic{r, testkit.Client(r.t, kgo.ManualFlushing())}

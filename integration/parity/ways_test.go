@@ -38,6 +38,7 @@ const (
 	subscribed
 	composed
 	stock
+	noTx
 
 	chains = chain | subscribed | stock // built by hand
 	byUUID = subscribed | composed | stock
@@ -48,7 +49,7 @@ var ways = []way{on, batch, onSlice, handle, chain, viaCall, subscribed, compose
 func (w way) String() string {
 	return map[way]string{
 		on: "On", batch: "Batch", onSlice: "OnSlice", handle: "Handle", chain: "chain", viaCall: "Call", subscribed: "Subscriber",
-		composed: "Middleware", stock: "watermill-kafka",
+		composed: "Middleware", stock: "watermill-kafka", noTx: "NoTransaction",
 	}[w]
 }
 
@@ -71,6 +72,8 @@ func (r *run) start() {
 		build = r.onMiddleware
 	case stock:
 		build = r.onWatermillKafka
+	case noTx:
+		build = r.withoutTransaction
 	}
 	r.stopConsumer = testkit.Run(r.t, build())
 }
@@ -167,13 +170,18 @@ func (r *run) onSubscriber() testkit.Component {
 	return closing{rt, p.Close}
 }
 
-// onMiddleware gives a pipeline the settings that onRouter gives a router, and puts its Middleware around the route of On.
-func (r *run) onMiddleware() testkit.Component {
+// sharedConfig gives a pipeline the settings that onRouter gives a router.
+func (r *run) sharedConfig() pipeline.Config {
 	config, shared := r.pipelineConfig(), r.routerConfig()
 	config.Retry, config.HandlerTimeout, config.Tracer = shared.Retry, shared.HandlerTimeout, shared.Tracer
 	config.OnApplied, config.OnDuplicate, config.OnMismatched = shared.OnApplied, shared.OnDuplicate, shared.OnMismatched
 	config.OnRetried, config.OnDisposed = shared.OnRetried, shared.OnDisposed
-	p := r.newPipeline(config)
+	return config
+}
+
+// onMiddleware puts a pipeline's Middleware around the route of On.
+func (r *run) onMiddleware() testkit.Component {
+	p := r.newPipeline(r.sharedConfig())
 	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{Park: &r.park, DebeziumRouter: r.debezium}) // Park instead of the day
 	require.NoError(r.t, err)
 	rt, handler := r.ownRouter(), r.routed()
