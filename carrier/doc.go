@@ -1,13 +1,7 @@
-// Package carrier lets Debezium take the outbox's events to Kafka in place of relays, and moves an outbox from PostgreSQL to Kafka.
+// Package carrier reports whether relays or Debezium take the outbox's events to Kafka, and what a person should fix.
 //
-// Switch changes the carrier in either direction while writers and consumers work. Receipts learns from the topics which events
-// have arrived, so that statistics, reconciliation and retention work as with a relay. Package pipeline and "millrace run" include it.
+//	status, err := carrier.ReadStatus(ctx, db, "")
 //
-//	config := carrier.SwitchConfig{To: carrier.Debezium, Kafka: kafka.Connection{Brokers: brokers}}
-//	switched, err := carrier.Switch(ctx, db, config, inbox.By{Actor: "platform team", Reason: "one carrier for all services"})
-//
-// Under Debezium the database refuses a relay, a deliver_at in the future, a pause and the discard of a pending event, each with
-// outbox.ErrCarrier. Timers work. The server needs wal_level=logical; PostgreSQL 14 is enough, because no row filter is used.
-//
-// SwitchToKafka is for an outbox whose broker is PostgreSQL. It needs no Debezium.
+// The command "millrace carrier switch" changes the carrier. Under Debezium the database refuses a relay, a deliver_at in the
+// future, a pause and the discard of a pending event, each with outbox.ErrCarrier. Timers work.
 package carrier

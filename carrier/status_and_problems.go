@@ -5,21 +5,17 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/status.sql
-	statusSQL string
-	//go:embed sql/standstill.sql
-	standstillSQL string
-)
+//go:embed sql/standstill.sql
+var standstillSQL string
 
-// The carriers.
+// The values of Status.Carrier.
 const (
 	Relay    = "relay"
 	Debezium = "debezium"
@@ -72,75 +68,23 @@ func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) 
 	if err := postgres.ValidateSchema(schema); err != nil {
 		return Status{}, fmt.Errorf("carrier: status: %w", err)
 	}
-	f, err := readFacts(ctx, db, schema, "", "")
-	if err == nil && f.carries() && f.SlotState == SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
-		err = postgres.QueryRow(ctx, db, postgres.Statement(standstillSQL, schema)).Scan(&f.standstillMS)
+	f, err := carriers.ReadFacts(ctx, db, schema, "", "")
+	var standstillMS int64
+	if err == nil && f.Carries() && f.SlotState == SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
+		err = postgres.QueryRow(ctx, db, postgres.Statement(standstillSQL, schema)).Scan(&standstillMS)
 	}
 	if err != nil {
 		return Status{}, fmt.Errorf("carrier: status: %w", err)
 	}
-	f.Problems = f.problems()
-	return f.Status, nil
+	return Status{
+		Carrier: f.Carrier, Since: f.Since, Publication: f.Publication, Published: f.Published,
+		Slot: f.Slot, SlotState: f.SlotState, SlotLagBytes: f.SlotLagBytes, ReceiptsBy: f.ReceiptsBy, Lost: f.Lost,
+		Problems: problems(f, time.Duration(standstillMS)*time.Millisecond),
+	}, nil
 }
 
-// facts is the row of status.sql.
-type facts struct {
-	Status
-
-	Broker              string `json:"broker"`
-	RecordedPublication string `json:"recorded_publication"`
-	RecordedSlot        string `json:"recorded_slot"`
-	RecordedSlotExists  bool   `json:"recorded_slot_exists"`
-	WALLevel            string `json:"wal_level"`
-	FailoverSlots       bool   `json:"failover_slots"` // the server has them
-
-	PublicationExists bool `json:"publication_exists"`
-	InsertsOnly       bool `json:"inserts_only"`
-	Filtered          bool `json:"filtered"` // it leaves out rows or columns of the outbox
-	Covered           bool `json:"covered"`  // it has the outbox as one of all tables, or of a schema
-
-	SlotForeign bool `json:"slot_foreign"` // it belongs to another database or plugin
-	SlotBehind  bool `json:"slot_behind"`  // it has changes from before the outbox last left the publication
-
-	standstillMS int64 // from standstill.sql, which only ReadStatus runs
-}
-
-// readFacts describes this publication and this slot. An empty name means the recorded one, or else the default.
-func readFacts(ctx context.Context, db postgres.Querier, schema, publication, slot string) (f facts, err error) {
-	const suffix, maxName = "_outbox", 63
-	name := schema[:min(len(schema), maxName-len(suffix))] + suffix
-	if err := scanJSON(postgres.QueryRow(ctx, db, postgres.Statement(statusSQL, schema), publication, slot, name), &f); err != nil {
-		return f, err
-	}
-	if f.Since != nil {
-		f.Since = new(f.Since.UTC())
-	}
-	return f, nil
-}
-
-func scanJSON(row postgres.Row, into any) error {
-	var text []byte
-	if err := row.Scan(&text); err != nil {
-		return err
-	}
-	return json.Unmarshal(text, into)
-}
-
-// carries reports whether Debezium is the carrier, and a connector would get every event that is written now.
-func (f facts) carries() bool {
-	return f.Carrier == Debezium && f.Published && !f.Filtered && f.slotWorks()
-}
-
-func (f facts) slotWorks() bool {
-	return !f.SlotForeign && (f.SlotState == SlotIdle || f.SlotState == SlotActive)
-}
-
-// slotLeft reports whether relays are the carrier, and Debezium's slot is still there.
-func (f facts) slotLeft() bool {
-	return f.Carrier == Relay && f.RecordedSlotExists
-}
-
-func (f facts) problems() []Problem {
+// problems lists what a person should fix. standstill is how long nothing has arrived while events wait.
+func problems(f carriers.Facts, standstill time.Duration) []Problem {
 	problems := []Problem{}
 	add := func(part string, found bool, format string, args ...any) {
 		if found {
@@ -150,38 +94,27 @@ func (f facts) problems() []Problem {
 	if f.Carrier == Relay {
 		add("publication", f.Published && f.Publication == f.RecordedPublication,
 			"publication %s has the outbox, so a connector would send beside the relays. Run: millrace carrier switch relay", f.Publication)
-		add("slot", f.slotLeft(),
+		add("slot", f.SlotLeft(),
 			"slot %s is left, and holds WAL unless a connector reads it. Stop the connector, then run: millrace carrier switch relay", f.Slot)
 		return problems
 	}
 	const remedy = "Run: millrace carrier switch debezium"
-	add("wal_level", f.WALLevel != "logical", "%s", f.needsLogical())
+	add("wal_level", f.WALLevel != "logical", "%s", f.NeedsLogical())
 	add("publication", !f.Published, "the outbox is not in publication %s, so no event is sent. %s", f.Publication, remedy)
 	add("publication", f.Filtered, "publication %s leaves out rows or columns of the outbox. %s", f.Publication, remedy)
-	add("publication", f.PublicationExists && !f.InsertsOnly, "%s", f.needsInsertsOnly())
-	add("slot", !f.slotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, remedy)
-	add("slot", f.slotWorks() && f.SlotState == SlotIdle,
+	add("publication", f.PublicationExists && !f.InsertsOnly, "%s", f.NeedsInsertsOnly())
+	add("slot", !f.SlotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, remedy)
+	add("slot", f.SlotWorks() && f.SlotState == SlotIdle,
 		"no connector reads slot %s, so events wait and it holds %d bytes of WAL. Start the connector, or read its log. "+
-			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, deleteOffsets)
-	standstill := time.Duration(f.standstillMS) * time.Millisecond
+			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, carriers.DeleteOffsets)
 	add("slot", standstill > maxStandstill,
 		"a connector reads slot %s, but the slot does not move: events wait, and none has arrived for %s. "+
 			"After a restore or a failover, stop the connector now, %s, and start it. Otherwise read its log, and check the standbys",
-		f.Slot, standstill.Round(time.Second), deleteOffsets)
-	add("slot", f.slotWorks() && f.SlotState == SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
+		f.Slot, standstill.Round(time.Second), carriers.DeleteOffsets)
+	add("slot", f.SlotWorks() && f.SlotState == SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
 		"a connector reads slot %s, but the slot holds %d bytes of WAL. Check the connector's heartbeat, and read its log", f.Slot, f.SlotLagBytes)
 	add("receipts", f.ReceiptsBy == "", "no process reads the receipts or fires the timers. Start your pipeline, or: millrace run")
-	add("events", f.Lost > 0 && !f.carries(), "events that never arrived: %d. The switch sends them in order, so do not repair them", f.Lost)
-	add("events", f.Lost > 0 && f.carries(), "events that never arrived: %d. Run \"millrace reconcile run\", then: millrace reconcile repair", f.Lost)
+	add("events", f.Lost > 0 && !f.Carries(), "events that never arrived: %d. The switch sends them in order, so do not repair them", f.Lost)
+	add("events", f.Lost > 0 && f.Carries(), "events that never arrived: %d. Run \"millrace reconcile run\", then: millrace reconcile repair", f.Lost)
 	return problems
-}
-
-// needsLogical also holds on PostgreSQL 19, which decodes at the level replica once it has a logical slot. Debezium 3.6 runs
-// "show wal_level" at its start, and refuses any other value than logical.
-func (f facts) needsLogical() string {
-	return fmt.Sprintf("wal_level is %s, but Debezium needs logical on every version of PostgreSQL: set it, and restart the server", f.WALLevel)
-}
-
-func (f facts) needsInsertsOnly() string {
-	return fmt.Sprintf("publication %s must have inserts and nothing else. Run: alter publication %[1]s set (publish = 'insert')", f.Publication)
 }

@@ -4,14 +4,16 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/carriers"
 )
 
 // A connector without a heartbeat stays connected and confirms nothing while the outbox is quiet.
 func TestActiveSlotThatHoldsMuchWALIsAProblem(t *testing.T) {
 	t.Parallel()
-	f := facts{Status: Status{Carrier: Debezium, Published: true, SlotState: SlotActive, ReceiptsBy: "shop"}, WALLevel: "logical"}
-	require.Empty(t, f.problems())
+	f := carriers.Facts{Carrier: Debezium, Published: true, SlotState: SlotActive, ReceiptsBy: "shop", WALLevel: "logical"}
+	require.Empty(t, problems(f, 0))
 	f.SlotLagBytes = 2 << 30
-	require.Len(t, f.problems(), 1)
-	require.Equal(t, "slot", f.problems()[0].Part)
+	require.Len(t, problems(f, 0), 1)
+	require.Equal(t, "slot", problems(f, 0)[0].Part)
 }

@@ -4,9 +4,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -43,7 +43,7 @@ func (p *Pipeline) onKafka(config *router.Config) (err error) {
 // composeReceipts makes the relay follow the carrier. Under Debezium it only fires timers, and the receipts come from the topics.
 func (p *Pipeline) composeReceipts(relay *outbox.SubscriberConfig) error {
 	relay.StandBy = true
-	receipts, err := carrier.NewReceipts(p.db, carrier.ReceiptsConfig{
+	receipts, err := carriers.NewReceipts(p.db, carriers.ReceiptsConfig{
 		Schema: p.config.Schema, Kafka: p.config.Connection, Name: relay.Name, Lease: relay.Lease, RelayStats: p.RelayStats,
 	}, p.logger)
 	p.receipts = loop.Group{receipts}

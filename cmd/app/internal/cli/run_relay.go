@@ -9,11 +9,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -142,8 +142,8 @@ func forwarderConfig(c config.Config) forwarder.Config {
 // newReceipts returns the work that takes the relay's place while Debezium is the carrier.
 func newReceipts(
 	db *sql.DB, c config.Config, brokers kafka.Connection, relay *forwarder.Forwarder, logger watermill.LoggerAdapter,
-) (*carrier.Receipts, error) {
-	return carrier.NewReceipts(db, carrier.ReceiptsConfig{
+) (*carriers.Receipts, error) {
+	return carriers.NewReceipts(db, carriers.ReceiptsConfig{
 		Schema: c.Schema, Kafka: brokers, Name: c.Relay.Name, Lease: c.Relay.Lease, RelayStats: relay.Stats,
 	}, logger)
 }

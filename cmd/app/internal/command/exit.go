@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
@@ -235,7 +235,7 @@ func exitCode(err error) int {
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrNotParked, inbox.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
 		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
-		outbox.ErrCarrier, carrier.ErrObstacles, carrier.ErrBrokerStays,
+		outbox.ErrCarrier, carriers.ErrObstacles, carriers.ErrBrokerStays,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
 		retention.ErrArchiveExists, stuck.ErrEnded):

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -38,7 +39,7 @@ func showCarrier(t table.Writer, s carrier.Status) {
 	if s.Since != nil {
 		t.AppendRow(table.Row{"since", s.Since.Format(time.RFC3339)})
 	}
-	if s.Carrier == carrier.Debezium {
+	if s.Carrier == carriers.Debezium {
 		t.AppendRows([]table.Row{
 			{"publication", s.Publication},
 			{"slot", fmt.Sprintf("%s, %s, %d bytes behind", s.Slot, s.SlotState, s.SlotLagBytes)},
@@ -68,24 +69,24 @@ The database role must own the outbox, and have REPLICATION and CREATE on the da
 
 Exit code 6: an obstacle, or nothing to do.`,
 		Args:      command.ExactArgs(1),
-		ValidArgs: []string{carrier.Debezium, carrier.Relay},
+		ValidArgs: []string{carriers.Debezium, carriers.Relay},
 	}
 	change := c.defineChange(cmd)
-	var wanted carrier.SwitchConfig
+	var wanted carriers.SwitchConfig
 	cmd.Flags().StringVar(&wanted.Publication, "publication", "", "the connector's publication.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().StringVar(&wanted.Slot, "slot", "", "the connector's slot.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().DurationVar(&wanted.Timeout, "timeout", time.Minute, "how long to wait for open transactions")
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
-		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.dryRun; wanted.To != carrier.Debezium && wanted.To != carrier.Relay {
+		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.dryRun; wanted.To != carriers.Debezium && wanted.To != carriers.Relay {
 			return command.Usage(fmt.Errorf("%q is no carrier: use debezium or relay", args[0]))
 		}
 		c.Resume = `Look at "millrace carrier status", and run the command again.`
-		need := command.Need{Postgres: true, Tables: true, Kafka: wanted.To == carrier.Debezium}
+		need := command.Need{Postgres: true, Tables: true, Kafka: wanted.To == carriers.Debezium}
 		return c.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
 			if err := completeSwitch(ctx, &wanted, settings); err != nil {
 				return err
 			}
-			return c.reportSwitch(carrier.Switch(ctx, db, wanted, *change.by))
+			return c.reportSwitch(carriers.Switch(ctx, db, wanted, *change.by))
 		})
 	})
 	command.OutputFlags(cmd)
@@ -96,9 +97,9 @@ Exit code 6: an obstacle, or nothing to do.`,
 }
 
 // completeSwitch adds the settings to the flags.
-func completeSwitch(ctx context.Context, wanted *carrier.SwitchConfig, settings config.Config) (err error) {
+func completeSwitch(ctx context.Context, wanted *carriers.SwitchConfig, settings config.Config) (err error) {
 	wanted.Schema, wanted.Partitioner = settings.Schema, kafka.Partitioner(settings.Kafka.Partitioner)
-	if wanted.To == carrier.Relay {
+	if wanted.To == carriers.Relay {
 		return command.Usage(wanted.Validate())
 	}
 	if wanted.Kafka, err = command.Connection(settings.Kafka); err != nil {
@@ -110,8 +111,8 @@ func completeSwitch(ctx context.Context, wanted *carrier.SwitchConfig, settings 
 	return command.ReachBrokers(ctx, wanted.Kafka)
 }
 
-func (c Commands) reportSwitch(s carrier.Switched, err error) error {
-	if err != nil && !errors.Is(err, carrier.ErrObstacles) && !s.Changed {
+func (c Commands) reportSwitch(s carriers.Switched, err error) error {
+	if err != nil && !errors.Is(err, carriers.ErrObstacles) && !s.Changed {
 		return err
 	}
 	switch {
@@ -123,12 +124,12 @@ func (c Commands) reportSwitch(s carrier.Switched, err error) error {
 	return errors.Join(err, c.Document(s, func(t table.Writer) { showSwitch(t, s) }))
 }
 
-func showSwitch(t table.Writer, s carrier.Switched) {
+func showSwitch(t table.Writer, s carriers.Switched) {
 	outcome := "switched from " + s.From + " to " + s.To
 	switch {
 	case !s.Changed:
 		outcome = "stays " + s.From
-	case s.From == s.To && s.To == carrier.Debezium:
+	case s.From == s.To && s.To == carriers.Debezium:
 		outcome = "given its publication and slot again"
 	case s.From == s.To:
 		outcome = "rid of what Debezium had left"

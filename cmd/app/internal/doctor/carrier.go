@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/carrier"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -29,7 +30,7 @@ var debezium = subject{
 			return []Check{skipped("carrier.publication", "%s", e.reason(ctx, err))}, nil
 		}
 		var found []Check
-		if e.debezium = s.Carrier == carrier.Debezium; e.debezium {
+		if e.debezium = s.Carrier == carriers.Debezium; e.debezium {
 			found = []Check{
 				ok("carrier.wal_level", "logical"),
 				ok("carrier.publication", "%s has the outbox's inserts", s.Publication),

@@ -1,6 +1,6 @@
 //go:build gate
 
-package carrier_test
+package carriers_test
 
 import (
 	"context"
@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -115,8 +115,8 @@ func (m *move) handler(consumer string) func(context.Context, *sql.Tx, booking) 
 	}
 }
 
-func (m *move) toKafka(timeout time.Duration) (carrier.KafkaSwitched, error) {
-	return carrier.SwitchToKafka(m.t.Context(), m.db, carrier.KafkaSwitchConfig{Kafka: m.kafka, Timeout: timeout}, by)
+func (m *move) toKafka(timeout time.Duration) (carriers.KafkaSwitched, error) {
+	return carriers.SwitchToKafka(m.t.Context(), m.db, carriers.KafkaSwitchConfig{Kafka: m.kafka, Timeout: timeout}, by)
 }
 
 // awaitMore waits for n further effects.
@@ -230,7 +230,7 @@ func TestRelaysContinueAfterASwitchHasGivenUp(t *testing.T) {
 	testkit.Exec(t, m.db, "update millrace.outbox_log set at = at + interval '1 hour'") // so the consumer does not look far behind
 
 	switched, err := m.toKafka(time.Second)
-	require.ErrorIs(t, err, carrier.ErrBrokerStays)
+	require.ErrorIs(t, err, carriers.ErrBrokerStays)
 	require.ErrorContains(t, err, "after 1s, consumer stuck has 1 unread event")
 	require.False(t, switched.Changed)
 	m.book("a", 2)

@@ -1,6 +1,6 @@
 //go:build gate
 
-package carrier_test
+package carriers_test
 
 import (
 	"context"
@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -64,27 +65,27 @@ func newShop(t *testing.T, server string) *shop {
 	return s
 }
 
-func (s *shop) config(to string) carrier.SwitchConfig {
-	if to == carrier.Relay {
-		return carrier.SwitchConfig{To: to}
+func (s *shop) config(to string) carriers.SwitchConfig {
+	if to == carriers.Relay {
+		return carriers.SwitchConfig{To: to}
 	}
-	return carrier.SwitchConfig{To: to, Publication: s.name, Slot: s.name, Kafka: s.kafka}
+	return carriers.SwitchConfig{To: to, Publication: s.name, Slot: s.name, Kafka: s.kafka}
 }
 
-func (s *shop) switchTo(to string) carrier.Switched {
+func (s *shop) switchTo(to string) carriers.Switched {
 	s.t.Helper()
-	switched, err := carrier.Switch(s.t.Context(), s.db, s.config(to), by)
+	switched, err := carriers.Switch(s.t.Context(), s.db, s.config(to), by)
 	require.NoError(s.t, err)
 	return switched
 }
 
 // switchBackKeepingSlot leaves the slot as a connector does that reads it and is behind. The switch drops an idle slot, so a copy
 // takes its place.
-func (s *shop) switchBackKeepingSlot() carrier.Switched {
+func (s *shop) switchBackKeepingSlot() carriers.Switched {
 	s.t.Helper()
 	testkit.Exec(s.t, s.db, "select pg_copy_logical_replication_slot($1::text, $1::text || '_copy')", s.name)
-	switched := s.switchTo(carrier.Relay)
-	require.Equal(s.t, carrier.SlotNone, s.status().SlotState)
+	switched := s.switchTo(carriers.Relay)
+	require.Equal(s.t, carriers.SlotNone, s.status().SlotState)
 	testkit.Exec(s.t, s.db, "select pg_copy_logical_replication_slot($1::text || '_copy', $1::text)", s.name)
 	return switched
 }
@@ -170,7 +171,7 @@ func (s *shop) startRelay() {
 }
 
 func (s *shop) startReceipts() (stop func()) {
-	receipts, err := carrier.NewReceipts(s.asRelay(), carrier.ReceiptsConfig{Kafka: s.kafka, Interval: 50 * time.Millisecond}, nil)
+	receipts, err := carriers.NewReceipts(s.asRelay(), carriers.ReceiptsConfig{Kafka: s.kafka, Interval: 50 * time.Millisecond}, nil)
 	require.NoError(s.t, err)
 	return s.background(receipts.Run)
 }

@@ -1,4 +1,4 @@
-package carrier_test
+package carriers_test
 
 import (
 	"database/sql"
@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -27,11 +27,11 @@ const (
 var by = inbox.By{Actor: "operator", Reason: "test"}
 
 // onPostgres returns a database whose broker is PostgreSQL, and the settings for its switch.
-func onPostgres(t *testing.T) (db *sql.DB, dsn string, config carrier.KafkaSwitchConfig) {
+func onPostgres(t *testing.T) (db *sql.DB, dsn string, config carriers.KafkaSwitchConfig) {
 	t.Helper()
 	db, dsn = testkit.MigratedDatabase(t)
 	require.NoError(t, eventlog.Require(t.Context(), db, "millrace", true))
-	return db, dsn, carrier.KafkaSwitchConfig{Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}}
+	return db, dsn, carriers.KafkaSwitchConfig{Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}}
 }
 
 func TestEachObstacleToKafkaIsNamed(t *testing.T) {
@@ -50,16 +50,16 @@ func TestEachObstacleToKafkaIsNamed(t *testing.T) {
 	testkit.Exec(t, db, "insert into millrace.inbox_pause (consumer, actor, reason) values ('paused', 'a', 'b'), ('done', 'a', 'b')")
 
 	for _, config.DryRun = range []bool{true, false} {
-		switched, err := carrier.SwitchToKafka(t.Context(), db, config, by)
-		require.ErrorIs(t, err, carrier.ErrBrokerStays)
+		switched, err := carriers.SwitchToKafka(t.Context(), db, config, by)
+		require.ErrorIs(t, err, carriers.ErrBrokerStays)
 		require.Len(t, switched.Obstacles, 4)
 		for n, want := range []string{`no topic .*\.unsent`, "consumer resume paused", "slow has 1 unread event .* 1h0m", "retention forget stopped"} {
 			require.Regexp(t, want, switched.Obstacles[n])
 		}
 	}
-	status, err := carrier.ReadBrokerStatus(t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "")
+	status, err := carriers.ReadBrokerStatus(t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "")
 	require.NoError(t, err)
-	require.Equal(t, carrier.BrokerPostgres, status.Broker)
+	require.Equal(t, carriers.BrokerPostgres, status.Broker)
 	require.Len(t, status.Consumers, 4)
 }
 
@@ -74,14 +74,14 @@ func TestADryRunAdvisesAndChangesNothing(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.retention_consumer set forgotten_at = now() where consumer = 'gone'")
 
 	config.DryRun = true
-	switched, err := carrier.SwitchToKafka(t.Context(), db, config, inbox.By{})
+	switched, err := carriers.SwitchToKafka(t.Context(), db, config, inbox.By{})
 	require.NoError(t, err)
 	require.True(t, switched.Changed)
 	require.Len(t, switched.Remains, 4)
 	for n, want := range []string{"consumer gone has 1 unread event", "has already in " + topic, "create " + topic + ".dlq", "deploy"} {
 		require.Contains(t, switched.Remains[n], want)
 	}
-	require.Equal(t, carrier.BrokerPostgres, testkit.Scan[string](t, db, "select millrace.broker()"))
+	require.Equal(t, carriers.BrokerPostgres, testkit.Scan[string](t, db, "select millrace.broker()"))
 }
 
 func TestALongTopicGetsADeadLetterTopicThatKafkaAccepts(t *testing.T) {
@@ -90,8 +90,8 @@ func TestALongTopicGetsADeadLetterTopicThatKafkaAccepts(t *testing.T) {
 	testkit.Exec(t, db, readingSQL, "mail", strings.Repeat("a", 249))
 
 	config.DryRun = true
-	switched, err := carrier.SwitchToKafka(t.Context(), db, config, inbox.By{})
-	require.ErrorIs(t, err, carrier.ErrBrokerStays, "Kafka lacks the topic")
+	switched, err := carriers.SwitchToKafka(t.Context(), db, config, inbox.By{})
+	require.ErrorIs(t, err, carriers.ErrBrokerStays, "Kafka lacks the topic")
 	require.Len(t, switched.DeadLetterTopics, 1)
 	require.Regexp(t, `^a{200}\.[0-9a-f]{8}\.dlq$`, switched.DeadLetterTopics[0])
 }
@@ -101,7 +101,7 @@ func TestOnlyOneSwitchToKafkaCounts(t *testing.T) {
 	db, _, config := onPostgres(t)
 	changed := make(chan bool, 2)
 	run := func() {
-		switched, err := carrier.SwitchToKafka(t.Context(), db, config, by)
+		switched, err := carriers.SwitchToKafka(t.Context(), db, config, by)
 		assert.NoError(t, err)
 		changed <- switched.Changed
 	}
@@ -124,7 +124,7 @@ func TestEventsOfTheLogWaitOnlyForItsConsumers(t *testing.T) {
 	db, _, config := onPostgres(t)
 	topic := testkit.Topic(t, 1)
 	testkit.Exec(t, db, readingSQL, "earlier", topic)
-	_, err := carrier.SwitchToKafka(t.Context(), db, config, by)
+	_, err := carriers.SwitchToKafka(t.Context(), db, config, by)
 	require.NoError(t, err)
 	testkit.Exec(t, db, awaitedSQL, "later", topic)
 	require.Equal(t, []string{"later"}, testkit.Column[string](t, db, "select consumer from millrace.inbox_consumer where waived_until is not null"))
@@ -133,14 +133,14 @@ func TestEventsOfTheLogWaitOnlyForItsConsumers(t *testing.T) {
 func TestDebeziumIsRefusedOnPostgres(t *testing.T) {
 	t.Parallel()
 	db, _, config := onPostgres(t)
-	_, err := carrier.Switch(t.Context(), db, carrier.SwitchConfig{To: carrier.Debezium, Kafka: config.Kafka}, by)
-	require.ErrorIs(t, err, carrier.ErrObstacles)
+	_, err := carriers.Switch(t.Context(), db, carriers.SwitchConfig{To: carriers.Debezium, Kafka: config.Kafka}, by)
+	require.ErrorIs(t, err, carriers.ErrObstacles)
 	require.ErrorContains(t, err, "millrace broker switch kafka")
 }
 
 func TestSwitchToKafkaNamesEveryBadField(t *testing.T) {
 	t.Parallel()
-	_, err := carrier.SwitchToKafka(t.Context(), nil, carrier.KafkaSwitchConfig{Schema: "A", Timeout: -1}, by)
+	_, err := carriers.SwitchToKafka(t.Context(), nil, carriers.KafkaSwitchConfig{Schema: "A", Timeout: -1}, by)
 	for _, field := range []string{"Schema", "Kafka: ", "Timeout", "database"} {
 		require.ErrorContains(t, err, field)
 	}

@@ -1,4 +1,4 @@
-package carrier
+package carriers
 
 import (
 	"cmp"
@@ -26,15 +26,15 @@ const (
 	topicMessageBytes   = producerRequestSize + 12
 )
 
-// deleteOffsets is the step that makes the connector continue where its slot is. Kafka Connect stores a position in the WAL, which
+// DeleteOffsets is the step that makes the connector continue where its slot is. Kafka Connect stores a position in the WAL, which
 // means nothing for another slot or a restored database. Debezium refuses a position before its slot, but trusts one that is ahead,
 // and skips all events up to it. The heartbeat in connector.properties stops that only while the position lies past the end of the WAL.
-const deleteOffsets = "delete its offsets (Kafka Connect: DELETE /connectors/NAME/offsets)"
+const DeleteOffsets = "delete its offsets (Kafka Connect: DELETE /connectors/NAME/offsets)"
 
 // adviseStart says how to connect the connector to its slot.
 func (s *switching) adviseStart() {
 	s.result.Remains = append(s.result.Remains,
-		"if the connector has run before, stop it and "+deleteOffsets,
+		"if the connector has run before, stop it and "+DeleteOffsets,
 		fmt.Sprintf("start the connector on publication %s and slot %s", s.result.Publication, s.result.Slot))
 }
 

@@ -1,6 +1,6 @@
 //go:build gate
 
-package carrier_test
+package carriers_test
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -79,12 +79,12 @@ func switchesUnderLoad(t *testing.T, s *shop) {
 		}, patience, tick)
 	}
 	flow()
-	for _, to := range []string{carrier.Debezium, carrier.Relay, carrier.Debezium} {
-		if to == carrier.Relay {
+	for _, to := range []string{carriers.Debezium, carriers.Relay, carriers.Debezium} {
+		if to == carriers.Relay {
 			stopConnector() // it leaves events in the slot
 		}
 		require.True(t, s.switchTo(to).Changed)
-		if to == carrier.Relay {
+		if to == carriers.Relay {
 			s.startConnector()
 		}
 		flow()
@@ -132,16 +132,16 @@ func onlyEventsBetween(t *testing.T, s *shop) {
 	const rows = "select string_agg(o::text, ' ' order by position) from millrace.outbox o"
 	before := testkit.Scan[string](t, s.db, rows)
 
-	dry := s.config(carrier.Debezium)
+	dry := s.config(carriers.Debezium)
 	dry.DryRun = true
-	planned, err := carrier.Switch(t.Context(), s.db, dry, by)
+	planned, err := carriers.Switch(t.Context(), s.db, dry, by)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, planned.Unsent)
 	require.Zero(t, testkit.Scan[int](t, s.db, "select count(*) from pg_publication"))
 
-	require.EqualValues(t, 2, s.switchTo(carrier.Debezium).Unsent)
+	require.EqualValues(t, 2, s.switchTo(carriers.Debezium).Unsent)
 	require.Equal(t, before, testkit.Scan[string](t, s.db, rows))
-	require.False(t, s.switchTo(carrier.Debezium).Changed)
+	require.False(t, s.switchTo(carriers.Debezium).Changed)
 	require.Equal(t, []string{"slot", "receipts"}, s.problems())
 	s.write(order("unsent", 3))
 
@@ -159,24 +159,24 @@ func onlyEventsBetween(t *testing.T, s *shop) {
 }
 
 func openTransaction(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	writer, err := s.db.Begin()
 	require.NoError(t, err)
 	require.NoError(t, s.publish(writer, order("open", 1)))
-	hasty := s.config(carrier.Relay)
+	hasty := s.config(carriers.Relay)
 	hasty.Timeout = time.Millisecond
-	_, err = carrier.Switch(t.Context(), s.db, hasty, by)
-	require.ErrorIs(t, err, carrier.ErrObstacles)
+	_, err = carriers.Switch(t.Context(), s.db, hasty, by)
+	require.ErrorIs(t, err, carriers.ErrObstacles)
 	require.ErrorContains(t, err, "open transaction")
 	require.NoError(t, writer.Commit())
 	require.Equal(t, []string{"open-1"}, s.carryOnce())
-	s.switchTo(carrier.Relay)
+	s.switchTo(carriers.Relay)
 
 	// This transaction is older than the switch, and writes its events after it.
 	old, err := s.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 	require.NoError(t, err)
 	testkit.Exec(t, old, "select count(*) from millrace.outbox")
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	require.NoError(t, s.publish(old, order("old", 1)))
 	require.NoError(t, old.Commit())
 	require.Equal(t, []string{"open-1", "old-1"}, s.carryOnce())
@@ -194,20 +194,20 @@ func workForRelay(t *testing.T, s *shop) {
 	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 2)", s.topic)
 	testkit.Exec(t, s.db, "create publication "+s.name)
 	testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = 'sarama', assumed = false")
-	config := s.config(carrier.Debezium)
+	config := s.config(carriers.Debezium)
 
-	refused, err := carrier.Switch(t.Context(), s.db, config, by)
-	require.ErrorIs(t, err, carrier.ErrObstacles)
+	refused, err := carriers.Switch(t.Context(), s.db, config, by)
+	require.ErrorIs(t, err, carriers.ErrObstacles)
 	for _, reason := range []string{"keys would move", "has 3 partitions", "publish = 'insert'", "scheduled events: 1", "pauses: 1"} {
 		require.ErrorContains(t, err, reason)
 	}
 	require.Len(t, refused.Obstacles, 5)
-	require.Equal(t, carrier.Relay, s.status().Carrier)
+	require.Equal(t, carriers.Relay, s.status().Carrier)
 	require.Zero(t, testkit.Scan[int](t, s.db, "select count(*) from pg_replication_slots where slot_name = $1", s.name))
 }
 
 func refusals(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	require.Equal(t, "java f", testkit.Scan[string](t, s.db, "select concat_ws(' ', partitioner, assumed) from millrace.outbox_kafka"), "for later relays")
 	s.write(order("pending", 1))
 
@@ -230,12 +230,12 @@ func refusals(t *testing.T, s *shop) {
 		require.ErrorContains(t, err, "Debezium carries this outbox")
 	}
 
-	s.switchTo(carrier.Relay)
+	s.switchTo(carriers.Relay)
 	require.NoError(t, s.writeScheduled("scheduled"))
 }
 
 func connectorBehind(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.write(order("refused", 1))
 	s.switchBackKeepingSlot()
 	testkit.Exec(t, s.db, `insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks)
@@ -243,13 +243,13 @@ func connectorBehind(t *testing.T, s *shop) {
 
 	_, err := s.operator().Discard(t.Context(), discard("refused-1"))
 	require.ErrorIs(t, err, outbox.ErrCarrier)
-	s.switchTo(carrier.Relay) // it drops the slot
+	s.switchTo(carriers.Relay) // it drops the slot
 	_, err = s.operator().Discard(t.Context(), discard("refused-1"))
 	require.NoError(t, err)
 }
 
 func pipelineFollows(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.startConnector()
 	db := testkit.Open(t, "pgx", testkit.As(t, s.dsn, migrations.Relay, migrations.Writer))
 	p, err := pipeline.New(db, pipeline.Config{Connection: s.kafka}, nil)
@@ -271,7 +271,7 @@ func pipelineFollows(t *testing.T, s *shop) {
 }
 
 func droppedEvent(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	stop := s.startReceipts()
 	s.write(order("first", 1))
 	s.carryOnce()
@@ -303,7 +303,7 @@ func droppedEvent(t *testing.T, s *shop) {
 }
 
 func lostSlot(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.write(order("a", 1))
 	s.carryOnce()
 	s.write(order("a", 2))
@@ -314,13 +314,13 @@ func lostSlot(t *testing.T, s *shop) {
 	stop()
 	s.write(order("a", 3))
 
-	require.True(t, s.switchTo(carrier.Debezium).Changed)
+	require.True(t, s.switchTo(carriers.Debezium).Changed)
 	s.write(order("a", 4))
 	require.Equal(t, []string{"a-2", "a-3", "a-4"}, s.carryOnce())
 }
 
 func restoredRows(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	stop := s.startReceipts()
 	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, payload, created_at) values ('old', $1, 'x', now() - interval '30 days')`, s.topic)
 	s.carryOnce()

@@ -1,4 +1,4 @@
-package carrier
+package carriers
 
 import (
 	"context"
@@ -59,7 +59,7 @@ var errConnectorBehind = errors.New("the connector still reads changes from befo
 // preparePublication leaves a publication without the outbox. It must be older than the slot, or the slot could not be read.
 func (s *switching) preparePublication(ctx context.Context, tx *sql.Tx) error {
 	f, err := s.lock(ctx, tx)
-	if err != nil || f.carries() {
+	if err != nil || f.Carries() {
 		return err
 	}
 	if err := s.refuse(f.obstacles()); err != nil {
@@ -75,7 +75,7 @@ func (s *switching) prepareSlot(ctx context.Context, create string) (missing boo
 	err = s.inTransaction(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		f, err := s.lock(ctx, tx)
 		switch {
-		case err != nil, f.carries(), f.slotWorks() && !f.SlotBehind:
+		case err != nil, f.Carries(), f.SlotWorks() && !f.SlotBehind:
 			return err
 		case f.SlotState == SlotActive:
 			return errConnectorBehind
@@ -106,7 +106,7 @@ func (s *switching) createSlot(ctx context.Context, create string) error {
 // even if a relay is still sending some of them.
 func (s *switching) open(ctx context.Context, tx *sql.Tx) error {
 	f, err := s.lockAll(ctx, tx)
-	if err != nil || f.carries() {
+	if err != nil || f.Carries() {
 		return err
 	}
 	if err := s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL)); err != nil {
@@ -117,7 +117,7 @@ func (s *switching) open(ctx context.Context, tx *sql.Tx) error {
 		return err
 	}
 	found := w.obstacles()
-	found.add(f.Slot != f.RecordedSlot || !f.slotWorks(), "slot %s was dropped meanwhile. Repeat the switch", f.Slot)
+	found.add(f.Slot != f.RecordedSlot || !f.SlotWorks(), "slot %s was dropped meanwhile. Repeat the switch", f.Slot)
 	if err := s.refuse(found); err != nil {
 		return err
 	}
@@ -135,30 +135,30 @@ func (s *switching) close(ctx context.Context, tx *sql.Tx) error {
 	return s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL), stmt(publishSQL, false), stmt(allowSchedulesSQL), s.record(f))
 }
 
-func (s *switching) record(f facts) statement {
+func (s *switching) record(f Facts) statement {
 	return stmt(recordSQL, s.To, f.Carrier, s.by.Actor, s.by.Reason, s.result.Unsent)
 }
 
 func (s *switching) dropSlot(ctx context.Context, tx *sql.Tx) error {
 	f, err := s.lock(ctx, tx)
-	if err != nil || !f.slotLeft() {
+	if err != nil || !f.SlotLeft() {
 		return err
 	}
 	return s.execute(ctx, tx, stmt(slotDropSQL, f.Slot), stmt(slotDroppedSQL, f.Slot, s.by.Actor, s.by.Reason))
 }
 
 // lockAll is lock, after it has locked out the writers. So each transaction has its events on one side of the switch.
-func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (facts, error) {
+func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockWritersSQL)); err != nil {
-		return facts{}, err
+		return Facts{}, err
 	}
 	return s.lock(ctx, tx)
 }
 
 // lock keeps other switches out until the transaction ends, and returns the facts.
-func (s *switching) lock(ctx context.Context, tx *sql.Tx) (facts, error) {
+func (s *switching) lock(ctx context.Context, tx *sql.Tx) (Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockCarrierSQL)); err != nil {
-		return facts{}, err
+		return Facts{}, err
 	}
 	return s.facts(ctx, tx)
 }

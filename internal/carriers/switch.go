@@ -1,4 +1,4 @@
-package carrier
+package carriers
 
 import (
 	"cmp"
@@ -146,7 +146,7 @@ func (s *switching) run(ctx context.Context) error {
 	return s.toRelay(ctx, f, found)
 }
 
-func (s *switching) toDebezium(ctx context.Context, f facts, found obstacles) error {
+func (s *switching) toDebezium(ctx context.Context, f Facts, found obstacles) error {
 	if err := s.refuse(found); err != nil {
 		return err
 	}
@@ -155,12 +155,12 @@ func (s *switching) toDebezium(ctx context.Context, f facts, found obstacles) er
 		return err
 	}
 	var newSlot bool
-	if !f.carries() && !s.DryRun {
+	if !f.Carries() && !s.DryRun {
 		if newSlot, err = s.handOver(ctx, f); err != nil {
 			return err
 		}
 	}
-	s.result.Changed = !f.carries()
+	s.result.Changed = !f.Carries()
 	s.result.Remains = append(s.result.Remains, advice...)
 	if newSlot || f.SlotState != SlotActive { // also if nothing has changed: a restored disk has its slot
 		s.adviseStart()
@@ -169,7 +169,7 @@ func (s *switching) toDebezium(ctx context.Context, f facts, found obstacles) er
 }
 
 // handOver makes what Debezium lacks, and gives it the unsent events.
-func (s *switching) handOver(ctx context.Context, f facts) (newSlot bool, err error) {
+func (s *switching) handOver(ctx context.Context, f Facts) (newSlot bool, err error) {
 	if err := s.inTransaction(ctx, s.preparePublication); err != nil {
 		return false, fmt.Errorf("publication %s: %w", f.Publication, err)
 	}
@@ -186,7 +186,7 @@ func (s *switching) handOver(ctx context.Context, f facts) (newSlot bool, err er
 	return newSlot, nil
 }
 
-func (s *switching) toRelay(ctx context.Context, f facts, found obstacles) error {
+func (s *switching) toRelay(ctx context.Context, f Facts, found obstacles) error {
 	if err := s.refuse(found); err != nil {
 		return err
 	}
@@ -214,8 +214,8 @@ func (s *switching) toRelay(ctx context.Context, f facts, found obstacles) error
 	return nil
 }
 
-func (s *switching) facts(ctx context.Context, db postgres.Querier) (facts, error) {
-	return readFacts(ctx, db, s.Schema, s.Publication, s.Slot)
+func (s *switching) facts(ctx context.Context, db postgres.Querier) (Facts, error) {
+	return ReadFacts(ctx, db, s.Schema, s.Publication, s.Slot)
 }
 
 // waiting also notes the number of unsent events in the result.

@@ -1,6 +1,6 @@
 //go:build gate
 
-package carrier_test
+package carriers_test
 
 import (
 	"errors"
@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/carrier"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -27,14 +28,14 @@ func offsetsAdvised(t *testing.T, s *shop) {
 		case "lost slot":
 			testkit.Exec(t, s.db, "select pg_drop_replication_slot($1)", s.name)
 		case "second switch":
-			s.switchTo(carrier.Relay)
+			s.switchTo(carriers.Relay)
 		}
-		remains := s.switchTo(carrier.Debezium).Remains
+		remains := s.switchTo(carriers.Debezium).Remains
 		require.Len(t, remains, 2, situation)
 		require.Contains(t, remains[0], "delete its offsets", situation)
 	}
 	s.holdSlot()
-	require.Empty(t, s.switchTo(carrier.Debezium).Remains, "a connector that reads its slot keeps its offsets")
+	require.Empty(t, s.switchTo(carriers.Debezium).Remains, "a connector that reads its slot keeps its offsets")
 }
 
 // holdSlot reads the slot and confirms nothing, like a connector whose offset is ahead of the WAL.
@@ -45,12 +46,12 @@ func (s *shop) readSlot(dsn, offset string) {
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { conn.Conn().Close() })
 	conn.Exec(s.t.Context(), "START_REPLICATION SLOT "+s.name+" LOGICAL "+offset+" (proto_version '1', publication_names '"+s.name+"')")
-	require.Eventually(s.t, func() bool { return s.status().SlotState == carrier.SlotActive }, patience, tick)
+	require.Eventually(s.t, func() bool { return s.status().SlotState == carriers.SlotActive }, patience, tick)
 }
 
 // connectorFile returns the connector's properties, for the shop's slot.
 func (s *shop) connectorFile() string {
-	file, err := os.ReadFile("../deploy/debezium/connector.properties")
+	file, err := os.ReadFile("../../deploy/debezium/connector.properties")
 	require.NoError(s.t, err)
 	return strings.ReplaceAll(string(file), "millrace_outbox", s.name)
 }
@@ -70,28 +71,28 @@ func (s *shop) connectAt(offset string) (heartbeat func() error) {
 }
 
 func offsetsAhead(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.write(order("a", 1))
 	require.ErrorContains(t, s.connectAt("FF/0")(), "millrace carrier switch debezium")
-	require.Equal(t, carrier.SlotNone, s.status().SlotState, "without its slot, a connector that has offsets cannot start")
+	require.Equal(t, carriers.SlotNone, s.status().SlotState, "without its slot, a connector that has offsets cannot start")
 	s.write(order("a", 2))
 
-	require.True(t, s.switchTo(carrier.Debezium).Changed)
+	require.True(t, s.switchTo(carriers.Debezium).Changed)
 	s.write(order("a", 3))
 	require.Equal(testkit.Promise(t), []string{"a-1", "a-2", "a-3"}, s.carryOnce())
 }
 
 func offsetsAtTheEnd(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.write(order("a", 1)) // the connector has stored its offset after this event, and has not told the slot
 	require.NoError(t, s.connectAt(testkit.Scan[string](t, s.db, "select pg_current_wal_lsn()::text"))())
-	require.Equal(t, carrier.SlotActive, s.status().SlotState)
+	require.Equal(t, carriers.SlotActive, s.status().SlotState)
 }
 
 func slotStandsStill(t *testing.T, s *shop) {
 	s.write(order("before the switch", 1))
 	testkit.Exec(t, s.db, "select pg_current_xact_id()") // the slot is younger than the event's first transaction
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	s.holdSlot()
 	problemsAfter := func(later string) []carrier.Problem {
 		testkit.Exec(t, s.db, "create or replace function millrace.clock() returns timestamptz language sql as $$ select clock_timestamp() + interval '"+later+"' $$")
@@ -112,7 +113,7 @@ func slotStandsStill(t *testing.T, s *shop) {
 }
 
 func failoverSlot(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	require.Equal(t, testkit.Scan[int](t, s.db, "show server_version_num") >= 170000,
 		testkit.Scan[bool](t, s.db, `select to_jsonb(s) @> '{"failover": true}' from pg_replication_slots s where slot_name = $1`, s.name))
 }
@@ -126,11 +127,11 @@ func sizeAdvised(t *testing.T, s *shop) {
 	other := testkit.Topic(t, 1)
 	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 1), ('deleted', 1)", other)
 	s.write(order("unsent", 1))
-	dry := s.config(carrier.Debezium)
+	dry := s.config(carriers.Debezium)
 	dry.DryRun = true
 	advises := func(text string) {
 		t.Helper()
-		planned, err := carrier.Switch(t.Context(), s.db, dry, by)
+		planned, err := carriers.Switch(t.Context(), s.db, dry, by)
 		require.NoError(t, err)
 		require.NotEmpty(t, planned.Remains)
 		require.Contains(t, planned.Remains[0], text)
@@ -146,9 +147,9 @@ func sizeAdvised(t *testing.T, s *shop) {
 }
 
 func addedPartitions(t *testing.T, s *shop) {
-	s.switchTo(carrier.Debezium)
+	s.switchTo(carriers.Debezium)
 	log := watermill.NewCaptureLogger()
-	receipts, err := carrier.NewReceipts(s.asRelay(), carrier.ReceiptsConfig{Kafka: s.kafka, Interval: 50 * time.Millisecond}, log)
+	receipts, err := carriers.NewReceipts(s.asRelay(), carriers.ReceiptsConfig{Kafka: s.kafka, Interval: 50 * time.Millisecond}, log)
 	require.NoError(t, err)
 	s.background(receipts.Run)
 	s.write(order("a", 1))

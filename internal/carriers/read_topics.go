@@ -1,4 +1,4 @@
-package carrier
+package carriers
 
 import (
 	"context"

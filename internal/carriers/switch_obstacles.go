@@ -1,4 +1,4 @@
-package carrier
+package carriers
 
 import (
 	"cmp"
@@ -52,15 +52,15 @@ func (w waiting) obstacles() (o obstacles) {
 }
 
 // obstacles lists what keeps Debezium from using this server, publication and slot.
-func (f facts) obstacles() (o obstacles) {
+func (f Facts) obstacles() (o obstacles) {
 	o.add(f.Broker == BrokerPostgres, "PostgreSQL is the broker, and Debezium sends only to Kafka. First run: millrace broker switch kafka")
-	o.add(f.WALLevel != "logical", "%s", f.needsLogical())
+	o.add(f.WALLevel != "logical", "%s", f.NeedsLogical())
 	o.add(f.Carrier == Debezium && (f.Publication != f.RecordedPublication || f.Slot != f.RecordedSlot),
 		"Debezium uses publication %s and slot %s. To change them, switch to the relay first", f.RecordedPublication, f.RecordedSlot)
 	o.add(f.Carrier == Relay && f.RecordedSlotExists && f.Slot != f.RecordedSlot,
 		"slot %s is left from an earlier switch. Drop it with: millrace carrier switch relay", f.RecordedSlot)
 	o.add(f.Covered, "publication %s has all tables or a whole schema, so the outbox cannot leave it. Choose another name", f.Publication)
-	o.add(f.PublicationExists && !f.InsertsOnly, "%s", f.needsInsertsOnly())
+	o.add(f.PublicationExists && !f.InsertsOnly, "%s", f.NeedsInsertsOnly())
 	o.add(f.SlotForeign, "slot %s belongs to another database or plugin. Choose another name", f.Slot)
 	// The switch drops a slot that has older changes. A slot that it did not make may be all that a stopped connector has left.
 	stopped := f.SlotState == SlotIdle || f.SlotState == SlotLost
