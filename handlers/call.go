@@ -30,7 +30,7 @@ var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass t
 // handler, it can publish, schedule and cancel with its context. It may be nil.
 //
 // A result is stored as JSON, a protobuf message in its binary format, and a []byte as it is. A struct{} stores nothing. If a stored
-// result cannot be decoded into R for the function "then", the event becomes a dead letter. Consume logs an error if JSON would lose a
+// result cannot be decoded into R for the function "then", the event becomes a dead letter. Consume refuses the route if JSON would lose a
 // part of R, such as an unexported field. If "then" is nil, R may be any type.
 //
 // If either function returns an error, the event is parked, and later events of its key wait. It is tried again with backoff for a day,
@@ -81,7 +81,7 @@ func Call[T, R any](
 	}))
 	route.Calls, route.Invalid = true, errors.Join(route.Invalid, validateStep(step))
 	if then != nil {
-		route.Doubtful = checkResult[R](step)
+		route.Invalid = errors.Join(route.Invalid, checkResult[R](step))
 	}
 	if call == nil {
 		route.Own = nil

@@ -33,7 +33,7 @@ func (p *process) errors() (texts []string) {
 	return texts
 }
 
-func TestRegistrationWarns(t *testing.T) {
+func TestRegistrationWarnsOrRefuses(t *testing.T) {
 	t.Parallel()
 	type hidden struct{ declined bool }
 	type inner struct{ ID string }
@@ -47,14 +47,14 @@ func TestRegistrationWarns(t *testing.T) {
 	plain := invoiced.On(func(context.Context, *sql.Tx, invoice) error { return nil })
 	db := testkit.Migrated(t)
 	for _, c := range []struct {
-		config handlers.ConsumerConfig
-		route  handlers.Route
-		want   string
+		config        handlers.ConsumerConfig
+		route         handlers.Route
+		want, refusal string
 	}{
-		{route: returning(hidden{declined: true}), want: "the unexported field declined of calls_test.hidden"},
-		{route: returning(struct{ All []*hidden }{}), want: "the unexported field declined"},
-		{route: returning(&http.Response{}), want: "returns *http.Response, but JSON cannot keep the interface io.ReadCloser"},
-		{route: returning(map[inner]int{}), want: "the keys of"},
+		{route: returning(hidden{declined: true}), refusal: "the unexported field declined of calls_test.hidden"},
+		{route: returning(struct{ All []*hidden }{}), refusal: "the unexported field declined"},
+		{route: returning(&http.Response{}), refusal: "returns *http.Response, but JSON cannot keep the interface io.ReadCloser"},
+		{route: returning(map[inner]int{}), refusal: "the keys of"},
 		{route: returning(whole{inner: inner{ID: "1"}})},
 		{route: returning(timestamppb.Now())},
 		{route: returning(struct{}{})},
@@ -68,7 +68,11 @@ func TestRegistrationWarns(t *testing.T) {
 			ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return p, nil },
 		}, p.log)
 		require.NoError(t, err)
-		require.NoError(t, r.Consume("billing", c.config, c.route))
+		if err := r.Consume("billing", c.config, c.route); c.refusal == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, c.refusal)
+		}
 		if c.want == "" {
 			assert.Empty(t, p.errors())
 		} else if assert.Len(t, p.errors(), 1, c.want) {
