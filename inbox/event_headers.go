@@ -19,7 +19,7 @@ import (
 const binaryNamePrefix = "base64:"
 
 // againName is an extra entry among the stored headers. It says that the event has taken effect before, and is now handled again.
-// The column handled_before says the same, but a consumer must also work on tables that lack that column.
+// The column handled_before says the same to operators, but a claim reads only the headers.
 //
 // The entry never reaches a handler. A real header of the same name is stored in base64, so the two cannot be confused.
 const againName = "millrace_handled_again"

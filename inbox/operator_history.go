@@ -75,7 +75,6 @@ func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) 
 			return Trace{}, err
 		}
 		d.Payload = nil
-		// Show does not read when a refilled event took effect before, because an older table lacks that column.
 		if err := postgres.QueryRow(ctx, s.db, s.query(handledBeforeSQL), name, eventID).Scan(&d.HandledBefore); err != nil {
 			return Trace{}, fmt.Errorf("inbox: trace: %w", err)
 		}

@@ -46,8 +46,7 @@ type RefillRequest struct {
 	// Skipped, and excludes Skipped, NotReceived, New and Ranges. Events without a key run one after the other, in the order of their
 	// source, and newer ones wait. RefillReport.LeftOut counts the other inbox rows of the period.
 	//
-	// A recorded call is not made again. A follow-up is not written again if the outbox has its event_id. Refill fails while a process
-	// of the consumer runs a release before 0.9.0.
+	// A recorded call is not made again. A follow-up is not written again if the outbox has its event_id.
 	Handled bool
 	// Since and Until need Handled. Until is required, and must be in the past by the database's clock. Handling an event again moves
 	// it out of the period, so a second call with the same Until adds no effect. The default of Since is the oldest inbox row.
@@ -187,9 +186,6 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 	if err == nil {
 		err = p.weigh(ctx)
 	}
-	if p.outdated != nil {
-		p.warn("The refill would be refused now, because %v.", p.outdated)
-	}
 	if err != nil {
 		err = fmt.Errorf("ledger: plan refill: %w", err)
 	}
@@ -243,9 +239,6 @@ func (p *refillPlan) carryOut(ctx context.Context) error {
 	}
 	if err := p.weigh(ctx); err != nil {
 		return err
-	}
-	if p.outdated != nil {
-		return p.outdated
 	}
 	if err := p.inbox.Withhold(ctx, p.erased); err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/millrace-go/millrace/event"
@@ -108,10 +107,5 @@ func (p *refillPlan) weighHandled(ctx context.Context) error {
 			"A deleted follow-up is sent again, and can take effect twice. Leave out older events, and raise retention.outbox "+
 			"(Outbox of retention.Config) in all cleaners until the consumer has finished.", p.oldest.UTC().Format(time.RFC3339), prose.Span(kept))
 	}
-	names, err := p.inbox.Outdated(ctx)
-	if len(names) > 0 {
-		p.outdated = fmt.Errorf("consumer %s runs a release before 0.9.0 in %s, which would fail on each follow-up that was sent before: "+
-			"upgrade it first (a killed process counts for a minute)", p.request.name(), strings.Join(names, ", "))
-	}
-	return err
+	return nil
 }

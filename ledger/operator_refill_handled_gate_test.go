@@ -46,7 +46,7 @@ func TestAPeersHandledEventsComeFromTheArchiveToo(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"o-v1", "o-v2"}, billing.waiting())
 
-	old := s.serviceAt(47)
+	old := s.serviceAt(53)
 	old.takes("projector", s)
 	_, err = s.ledger(s.with(ledger.Peer{Name: "billing", DB: old.db})).Refill(t.Context(), request)
 	require.ErrorContains(t, err, "migrate up")

@@ -104,26 +104,6 @@ func TestHandledRecordsWithoutAKeyKeepTheOrderOfTheirPartitions(t *testing.T) {
 		select concat_ws(' ', headers ->> 'event_id', headers ->> $1::text, state) from millrace.inbox where record_key is null order by sequence`, event.UUIDKey))
 }
 
-func TestOnlyARunningOlderReleaseRefusesARefillOfHandledEvents(t *testing.T) {
-	t.Parallel()
-	s := newShop(t, 1)
-	s.change("o", 1)
-	s.settled()
-	s.getsRoute("projector")
-	l, request := s.ledger(s.bare()), s.handled()
-	plan, err := l.PlanRefill(t.Context(), request)
-	require.NoError(t, err)
-	require.Contains(t, plan.Warnings[len(plan.Warnings)-1], "a release before 0.9.0 in test")
-	_, err = l.Refill(t.Context(), request)
-	require.ErrorContains(t, err, "a release before 0.9.0 in test")
-	require.Empty(t, s.waiting())
-
-	s.exec("update millrace.inbox_process set stopped = true")
-	_, err = l.Refill(t.Context(), request)
-	require.NoError(t, err)
-	require.Len(t, s.waiting(), 1)
-}
-
 func TestACancelledRefillOfHandledEventsFinishesThoseWithoutAKey(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, 1)

@@ -43,7 +43,6 @@ type refillPlan struct {
 	distinct refill.Distinct
 	left     remaining
 	purged   int
-	outdated error // why the consumer cannot handle events again
 
 	firstOffsets     map[int32]int64 // by partition, the lowest offset among the events of outbox and archive
 	archivedUnplaced int64           // events without an offset that only the archive has

@@ -31,8 +31,8 @@ import (
 type Peer struct {
 	// Name has 1 to 63 letters, digits, '_', '-' and '.'. It must stay the same from run to run.
 	Name string
-	// DB needs only the rights of migrations.Peer, and you close it. It may be a standby, but it must lead to one server. Its tables may
-	// have any format from 13 on. A peer that is your own database, or the same as an earlier peer, is ignored.
+	// DB needs only the rights of migrations.Peer, and you close it. It may be a standby, but it must lead to one server. Its tables must
+	// be those of 0.13.0 or newer. A peer that is your own database, or the same as an earlier peer, is ignored.
 	DB *sql.DB
 	// Schema holds the peer's tables. The default is DefaultSchema.
 	Schema string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -161,29 +162,27 @@ func TestTheProofAboutAPeerLastsUntilThePeerIsRestored(t *testing.T) {
 	require.EqualValues(t, blockEvents, s.deleted())
 }
 
-func TestPeersOfOlderFormatsAreRead(t *testing.T) {
+func TestAPeerOfThePreviousReleaseIsRead(t *testing.T) {
 	t.Parallel()
-	for _, format := range []int{13, 15, 19, 24} {
-		t.Run(fmt.Sprint(format), func(t *testing.T) {
-			t.Parallel()
-			s := newShop(t, 1)
-			old, name := s.serviceAt(format), testkit.Group(t)
-			s.sent(1)
-			s.aged(20)
-			s.sent(2)
-			old.takes(name, s)
-			testkit.Commit(t, name, s.topic, 8)
-			old.exec(`update millrace.inbox set updated_at = now() - interval '1 day' where kafka_offset = 4`)
-			old.exec(`delete from millrace.inbox where kafka_offset = 6`)
-			old.exec(`update millrace.retention_control set name = 'cleaner';
-				insert into millrace.retention_consumer (consumer, topic) table millrace.inbox_topic;
-				delete from millrace.inbox where kafka_offset < 4`)
-			report := s.run(s.with(ledger.Peer{Name: "old", DB: old.db}))
-			require.Equal(t, []ledger.PeerReport{{Name: "old", Format: format}}, report.Peers)
-			require.Equal(t, []string{fmt.Sprintf("skipped old/%s/%s/0/6-6", name, s.topic)}, found(report))
-			require.EqualValues(t, 7, report.Categories[ledger.Consumed])
-		})
-	}
+	s := newShop(t, 1)
+	old, name := s.serviceAt(postgres.OldestFormat), testkit.Group(t)
+	s.sent(2)
+	old.takes(name, s)
+	report := s.run(s.with(ledger.Peer{Name: "old", DB: old.db}))
+	require.Equal(t, []ledger.PeerReport{{Name: "old", Format: postgres.OldestFormat}}, report.Peers)
+	require.Empty(t, found(report))
+}
+
+func TestAnOlderPeerIsRefusedAndKeepsItsEvents(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, 1)
+	old := s.serviceAt(postgres.OldestFormat - 1)
+	s.sent(1)
+	s.aged(20)
+	report := s.run(s.with(ledger.Peer{Name: "old", DB: old.db}))
+	require.Equal(t, postgres.ErrOldPeer.Error(), report.Peers[0].Error)
+	require.False(t, report.Balanced)
+	require.Zero(testkit.Promise(t), s.deleted())
 }
 
 func TestADatabaseCountsOnceAndAPeerWithoutConsumersHoldsNothing(t *testing.T) {

@@ -110,7 +110,7 @@ func grants(config Config, roles Roles, absent []string) string {
 		for _, role := range roles[purpose] {
 			fmt.Fprintf(&b, "\n-- %s\n", purpose)
 			for _, r := range Rights(purpose) {
-				if r.isOnAny(absent) {
+				if slices.Contains(absent, r.Object) {
 					continue
 				}
 				columns := ""
@@ -147,16 +147,10 @@ func (c Config) qualified(objects ...string) string {
 	return c.quotedSchema() + "." + strings.Join(objects, ", "+c.quotedSchema()+".")
 }
 
-// isOnAny reports whether the right is on one of the objects, or on a column that the same migration has added.
-func (r Right) isOnAny(objects []string) bool {
-	cameWith := map[string]string{"skip": "inbox_process", "handled_before": reopenHandled}
-	return slices.Contains(objects, r.Object) || slices.ContainsFunc(r.Columns, func(column string) bool { return slices.Contains(objects, cameWith[column]) })
-}
-
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It returns ErrNoRole or ErrUnboundRole with the
 // names of the roles concerned.
 //
-// If Peer is the only purpose, the tables may lack migrations, such as those of a service that has not upgraded. ApplyGrants then
+// If Peer is the only purpose, the tables may lack migrations, such as those of a service that still runs 0.13.0. ApplyGrants then
 // leaves out the missing objects.
 func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) error {
 	statements, err := Grants(config, roles)
@@ -175,6 +169,9 @@ func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) er
 		}
 		if slices.Contains(absent, "inbox_topic") {
 			return fmt.Errorf("migrations: grants: schema %s lacks the tables that a peer reads: apply the migrations first", config.Schema)
+		}
+		if slices.Contains(absent, "process_presence") { // the last table of postgres.OldestFormat
+			return fmt.Errorf("migrations: grants: schema %s: %w", config.Schema, postgres.ErrOldPeer)
 		}
 		statements = grants(config, roles, absent)
 	}

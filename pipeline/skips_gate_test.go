@@ -315,20 +315,6 @@ func TestAPausedConsumerSkipsNothing(t *testing.T) {
 	require.Zero(t, testkit.Scan[int](t, s.db, "select count(*) from millrace.inbox"))
 }
 
-func TestSkipsWorkWithEarlierGrants(t *testing.T) {
-	s := newSkipper(t, release{})
-	role := testkit.Scan[string](t, testkit.Open(t, "pgx", s.dsn), "select current_user")
-	testkit.Exec(t, s.db, "revoke insert (skip, unrouted_type) on millrace.inbox from "+role)
-	s.send(3, "viewed", "placed")
-	s.run()
-	s.await("done 18, skipped viewed open 18")
-	require.Equal(t, 18, s.updates())
-	lines := s.log.Captured()[watermill.ErrorLogLevel]
-	require.Len(t, lines, 2)
-	require.ErrorContains(t, lines[0].Err, "inbox (unrouted_type, skip)")
-	require.Contains(t, lines[1].Msg, "migrate grants")
-}
-
 func TestAShutdownLosesNoEventBehindMiddlewareThatCopies(t *testing.T) {
 	s := newSkipper(t, release{})
 	arrived := make(chan struct{}, 1)

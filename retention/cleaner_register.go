@@ -28,8 +28,7 @@ var (
 	cleanerForgetSQL string
 )
 
-// policy is the part of a Config that decides which rows stay, as retention_cleaner stores it. Ages are in milliseconds. The zero
-// value stands for a cleaner of an older program.
+// policy is the part of a Config that decides which rows stay, as retention_cleaner stores it. Ages are in milliseconds.
 type policy struct {
 	Outbox          int64 `json:"outbox_ms"`
 	Inbox           int64 `json:"inbox_ms"`

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -46,29 +45,6 @@ func TestACleanerYieldsToOneThatMayKeepMore(t *testing.T) {
 	r.exec("delete from millrace.retention_cleaner")
 	r.clean(retention.Config{})
 	r.yields(retention.Config{OtherBroker: true}, "waits for reconciliations")
-}
-
-func TestACleanerYieldsToAnOlderProgramUntilItIsForgottenOrLongGone(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.provable(5)
-	const olderPass = "update millrace.retention_control set name = 'cron/7', succeeded_at = now()"
-	r.exec(olderPass)
-	for range 2 { // the first pass overwrites the name
-		r.yields(retention.Config{}, "cron/7 is of an older release")
-	}
-	cleaner := r.cleaner(retention.Config{})
-	require.ErrorIs(t, cleaner.ForgetCleaner(t.Context(), "cron/8", operator, false), inbox.ErrNotFound)
-	require.NoError(t, cleaner.ForgetCleaner(t.Context(), "cron/7", operator, true))
-	r.yields(retention.Config{}, "forget-cleaner cron/7")
-	require.NoError(t, cleaner.ForgetCleaner(t.Context(), "cron/7", operator, false))
-	require.EqualValues(t, 1, r.count("select count(*) from millrace.audit where action = 'retention.forget_cleaner'"))
-	require.EqualValues(t, 5, r.clean(retention.Config{Yield: true}).Deleted["outbox"])
-
-	r.exec(olderPass)
-	r.yields(retention.Config{}, "older release")
-	r.exec("update millrace.retention_cleaner set seen_at = now() - interval '36 days'")
-	require.EqualValues(t, 5, r.clean(retention.Config{Yield: true}).Deleted["inbox"])
 }
 
 func TestACleanerThatWaitsForTheLeaseIsRecorded(t *testing.T) {

@@ -219,15 +219,9 @@ func (p *pass) windowBefore(unread time.Time) sql.NullTime {
 	return sql.NullTime{Time: unread.Add(-p.config.Inbox), Valid: !unread.IsZero() && p.result.AsOf.Sub(unread) > usualLag}
 }
 
-// replaced runs inbox_replaced.sql. A role with the grants of an earlier release gets no partition, so its pass keeps those rows.
+// replaced runs inbox_replaced.sql.
 func (p *pass) replaced(ctx context.Context, pair readPair, before time.Time) (times string, err error) {
 	err = postgres.QueryRow(ctx, p.db, p.query(inboxReplacedSQL), pair.consumer, pair.topic, before).Scan(&times)
-	if postgres.State(err) == postgres.InsufficientPrivilege {
-		p.lacksRight.Do(func() {
-			p.logger.Error("Inbox rows of replaced topics stay: apply the grants of this release", err, nil)
-		})
-		return "{}", nil
-	}
 	return times, err
 }
 

@@ -56,7 +56,7 @@ var (
 type difference struct {
 	cleaner string
 	how     string
-	rows    *rowKind      // nil = unknown
+	rows    *rowKind
 	age     time.Duration // the other cleaner's, if the ages differ
 	unset   bool          // it comes from a setting that the user has not chosen
 	remedy  string        // how to choose that setting
@@ -65,9 +65,6 @@ type difference struct {
 // keepsMore lists the ways in which a cleaner may keep rows that one with the policy mine deletes. chosen is mine without its
 // defaults.
 func (r recorded) keepsMore(mine, chosen policy) (all []difference) {
-	if r.policy == (policy{}) {
-		return []difference{{cleaner: r.name, how: "is of an older release, which does not record its settings"}}
-	}
 	for _, rows := range rowKinds {
 		if theirs, ours := duration(rows.age(r.policy)), duration(rows.age(mine)); theirs > ours {
 			how := fmt.Sprintf("has the age %s for %s, not %s", shown(theirs), rows.field, shown(ours))
@@ -132,9 +129,7 @@ func (p *pass) respectOthers(ctx context.Context, parts []part) error {
 		}
 	}
 	for _, d := range all {
-		if d.rows == nil {
-			p.result.Overruled = append(p.result.Overruled, fmt.Sprintf("Cleaner %s %s, and may keep rows that are deleted here.", d.cleaner, d.how))
-		} else if *d.rows.cut(&p.cuts) != nil {
+		if *d.rows.cut(&p.cuts) != nil {
 			p.result.Overruled = append(p.result.Overruled, fmt.Sprintf("Cleaner %s %s, but your settings delete %s all the same.", d.cleaner, d.how, d.rows.name))
 		}
 	}

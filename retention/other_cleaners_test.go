@@ -118,14 +118,3 @@ func TestAPassStopsForACleanerThatAppearsMeanwhile(t *testing.T) {
 	require.Contains(t, result.Stopped, "cleaner late has appeared")
 	require.Zero(t, result.Rows())
 }
-
-// The older program is most likely this very command before its upgrade.
-func TestAnUnsetSettingOnlyWarnsOfACleanerWithUnknownSettings(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.provable(5)
-	r.exec("update millrace.retention_control set name = 'cron/7', succeeded_at = now()")
-	result := r.clean(unset)
-	require.EqualValues(t, 5, result.Deleted["outbox"])
-	require.Contains(t, strings.Join(result.Overruled, ""), "cron/7 is of an older release")
-}

@@ -22,7 +22,7 @@ type Mark struct {
 	// Duplicates is the same for noted duplicates. The receipt of an event that was sent twice names the later record.
 	Duplicates int64 `json:"duplicates_below"`
 
-	Steps   []Purge `json:"steps"`    // none in the tables of an older release
+	Steps   []Purge `json:"steps"`    // none if the mark is older than that column
 	MovedBy *int64  `json:"moved_by"` // set if the mark has followed the records from another id
 }
 

@@ -177,14 +177,3 @@ func TestATraceShowsAPeersUnknownCall(t *testing.T) {
 		values ('billing-worker', 'paid', 'charge', 'k', 'begun')`)
 	require.Contains(t, told(shop.trace(t, shop.survey(t, time.Minute, billing), "paid"))[0], "billing/outcome unknown")
 }
-
-func TestATraceReadsAPeerWithTheGrantsOfAnEarlierRelease(t *testing.T) {
-	t.Parallel()
-	shop, billing := newService(t, "shop"), newService(t, "billing")
-	shop.write(t, "paid", "")
-	billing.receive(t, "paid", "dead")
-	want := told(shop.trace(t, shop.survey(t, time.Minute, billing), "paid"))
-	require.Contains(t, want[0], "billing/")
-	testkit.Exec(t, billing.owner, "revoke select (handled_before) on millrace.inbox from "+testkit.Scan[string](t, billing.DB, "select quote_ident(current_user)"))
-	require.Equal(t, want, told(shop.trace(t, shop.survey(t, time.Minute, billing), "paid")))
-}

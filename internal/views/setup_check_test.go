@@ -100,15 +100,12 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	db := testkit.Migrated(t)
 	all, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
-	dispensable := []string{
-		"read_recent", "handled_again", "stuck_events", "relay_cluster", "quick_topic_check", "decoded_in_a_pause", "presence",
-		"outbox_kafka", "unapplied_versions",
-	}
+	dispensable := []string{"outbox_kafka", "unapplied_versions"}
 	uses := setup.Uses{Relay: true, Consumer: true}
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
 		_, name, _ := strings.Cut(strings.TrimSuffix(all[pending].Name, ".sql"), "_")
-		if !slices.Contains(dispensable, name) && !strings.HasSuffix(name, "rights") {
+		if !slices.Contains(dispensable, name) {
 			break
 		}
 		if name == "outbox_kafka" { // only a relay that sends to Kafka needs it

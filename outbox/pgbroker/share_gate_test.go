@@ -154,8 +154,8 @@ func TestAReplicaWhoseLeaseHasRunOutGetsNoOffer(t *testing.T) {
 	testkit.Never(t, moved, aWhile, interval)
 }
 
-// A program of 0.5.0 declares itself too, but takes cursors under ids of their own.
-func TestAnOlderReplicaGetsItsShare(t *testing.T) {
+// A replica with wrapped subscribers declares itself too, but takes cursors under ids of their own.
+func TestAReplicaWithWrappedSubscribersGetsItsShare(t *testing.T) {
 	s := newSystem(t)
 	all := numbered("c", 4)
 	first := s.start(all...)

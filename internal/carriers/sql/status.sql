@@ -3,7 +3,7 @@
 with c as (
   select coalesce(c.carrier, 'relay') as carrier, c.since, c.closed_at, c.publication as recorded_publication, c.slot as recorded_slot,
          coalesce(nullif($1::text, ''), c.publication, $3::text) as publication, coalesce(nullif($2::text, ''), c.slot, $3::text) as slot,
-         to_jsonb(c) ->> 'broker' as broker -- older tables lack the column
+         c.broker
     from (select) one left join {{schema}}.outbox_carrier c on true
 )
 select json_build_object(

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	_ "embed"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/lib/pq"
@@ -18,19 +17,10 @@ import (
 const (
 	// skipsLockTimeout is short, because one locked row delays all skips of a subscription.
 	skipsLockTimeout = 250 * time.Millisecond
-
-	// deniedFor is how long no skip is inserted after the database has denied the right to do so.
-	deniedFor = 10 * time.Minute
 )
 
 //go:embed sql/insert_skips.sql
 var insertSkipsSQL string
-
-// inserts is what a process has learnt about inserting skips.
-type inserts struct {
-	strict atomic.Bool // the sessions' default level is above read committed
-	denied atomic.Pointer[time.Time]
-}
 
 // Arrival is a Kafka record that a process has no route for.
 type Arrival struct {
@@ -44,7 +34,7 @@ func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
 	if !postgres.IsASCII(e.EventID) || !postgres.IsASCII(e.Type) || storedType(e.Type) != e.Type {
 		return false
 	}
-	if denied := p.inserts.denied.Load(); p.refused.Load() || denied != nil && time.Since(*denied) < deniedFor {
+	if p.refused.Load() {
 		return false
 	}
 	p.mu.Lock()
@@ -72,7 +62,6 @@ func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, event
 		return ran, err
 	})
 	if err = postgres.Confirmed(ctx, err); err != nil {
-		p.noticeDenial(err)
 		return nil, err
 	}
 	return inserted, nil
@@ -80,24 +69,14 @@ func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, event
 
 // atReadCommitted spends BEGIN and COMMIT only once the statement has refused to run at the sessions' default level.
 func (p *Process) atReadCommitted(ctx context.Context, statement func(on postgres.Querier) (ran bool, err error)) error {
-	if !p.inserts.strict.Load() {
+	if !p.strict.Load() {
 		if ran, err := statement(p.db); ran || err != nil {
 			return err
 		}
-		p.inserts.strict.Store(true)
+		p.strict.Store(true)
 	}
 	return postgres.Tx{}.Run(ctx, p.db, func(tx *sql.Tx) error {
 		_, err := statement(tx)
 		return err
 	})
-}
-
-// noticeDenial keeps a consumer running whose role has the grants of an earlier release.
-func (p *Process) noticeDenial(err error) {
-	if postgres.State(err) != postgres.InsufficientPrivilege {
-		return
-	}
-	if before := p.inserts.denied.Swap(new(time.Now())); before == nil || time.Since(*before) >= deniedFor {
-		p.logger.Error(`Each skipped event costs a transaction and an update. Apply "millrace migrate grants"`, err, nil)
-	}
 }

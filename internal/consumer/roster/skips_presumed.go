@@ -41,10 +41,7 @@ func PresumedIn(ctx context.Context, consumer, eventID string) *Presumed {
 }
 
 // Note takes the result of the inbox's insert.
-func (e *Presumed) Note(insertedAsSkip bool, err error) {
-	e.inserted.Store(insertedAsSkip)
-	e.process.noticeDenial(err)
-}
+func (e *Presumed) Note(insertedAsSkip bool) { e.inserted.Store(insertedAsSkip) }
 
 // Inserted reports whether the running transaction has inserted the row as a skip. e may be nil.
 func (e *Presumed) Inserted() bool { return e != nil && e.inserted.Load() }

@@ -1,7 +1,7 @@
 package postgres
 
 // This file has the terms for statements that read the inbox. A term is a piece of SQL that Statement puts in place of a name in
-// double braces. The terms are not SQL functions, because they also run in the databases of peers, which may have older tables.
+// double braces. The terms are not SQL functions, because they also run in the databases of peers, which may lack a migration.
 
 // These conditions tell a handled event from a skipped one. Each reads an inbox row with the alias i.
 //

@@ -8,6 +8,9 @@ import (
 	"syscall"
 )
 
+// ErrOldPeer means that a peer's tables are older than OldestFormat.
+var ErrOldPeer = errors.New(`its tables are older than those of Millrace 0.13.0: upgrade that service, and run "millrace migrate up" there`)
+
 // DescribePeer puts the error of a peer's database into fixed words. It never quotes the error, because drivers quote the parts of an
 // address that they cannot read, and such a part may be the password.
 func DescribePeer(err error) string {

@@ -1,4 +1,4 @@
--- Stops or cancels a replay; halt.sql follows. Ending the lease is the fence, also for older programs: the update waits for a release
+-- Stops or cancels a replay; halt.sql follows. Ending the lease is the fence: the update waits for a release
 -- in progress, and no later one succeeds. A cancelled replay skips the events that it has not released.
 -- Parameters: see halt.sql. Indexes: replay_pkey, replay_event_pkey.
 with job as (

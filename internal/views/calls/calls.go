@@ -22,9 +22,6 @@ var listSQL string
 
 const countSQL = `select consumer, count(*) from (select consumer from {{schema}}.external_unknown limit 100000) u group by consumer order by consumer limit $1::integer`
 
-// Format is the first format that has the view.
-const Format = 32
-
 // ErrChanged means that a call is no longer unknown.
 var ErrChanged = errors.New("the call has an outcome by now, or its event is being attempted again")
 

@@ -20,13 +20,13 @@ const derivedCopiesSQL = `select id_prefix from {{schema}}.outbox_copy where ori
 // maxPoisonCopies is how many of an event's last poison copies a history shows.
 const maxPoisonCopies = 20
 
-// readAllPoisonCopies includes the copies with derived ids, unless the tables or the role's rights are older than outbox_copy.
+// readAllPoisonCopies includes the copies with derived ids, unless the role may not read outbox_copy.
 func (r *History) readAllPoisonCopies(ctx context.Context, db postgres.Querier, schema string) error {
 	if !postgres.IsText(r.EventID) {
 		return nil
 	}
 	derived, err := collect[string](ctx, Search{DB: db, Schema: cmp.Or(schema, postgres.DefaultSchema)}, derivedCopiesSQL, r.EventID)
-	if state := postgres.State(err); err != nil && state != postgres.UndefinedTable && state != postgres.InsufficientPrivilege {
+	if err != nil && postgres.State(err) != postgres.InsufficientPrivilege {
 		return err
 	}
 	return r.ReadPoisonCopies(ctx, db, schema, derived...)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/views/calls"
@@ -31,20 +30,16 @@ func (r *reader) histories(ctx context.Context, ids []string) (known []inspectio
 	for _, id := range ids {
 		of[id] = &records{}
 	}
-	readable, err := r.asReadable(ctx)
-	if err != nil {
-		return nil, err
-	}
 	for _, table := range []struct {
 		statement string
 		scan      func(postgres.Scan, map[string]*records) error
 	}{{"written", scanWritten}, {"received", scanReceived}, {"duplicates", scanDuplicate}, {"replays", scanReplay}, {"audit", scanAudit}} {
 		row := func(scan postgres.Scan) error { return table.scan(scan, of) }
-		if err := postgres.Each(ctx, r.tx, readable.statement(table.statement), []any{pq.Array(ids)}, row); err != nil {
+		if err := postgres.Each(ctx, r.tx, r.statement(table.statement), []any{pq.Array(ids)}, row); err != nil {
 			return nil, err
 		}
 	}
-	if r.Format >= calls.Format && len(ids) > 0 {
+	if len(ids) > 0 {
 		unknown, err := calls.List(ctx, r.tx, r.Schema, calls.Filter{EventIDs: ids}, inspection.MaxCalls)
 		if err != nil {
 			return nil, err
@@ -66,22 +61,6 @@ func (r *reader) histories(ctx context.Context, ids []string) (known []inspectio
 		}
 	}
 	return known, nil
-}
-
-// asReadable returns the peer with the newest format whose columns its role may read. A role can have got the grants of an earlier
-// release after the migration.
-func (r *reader) asReadable(ctx context.Context) (*Contact, error) {
-	readable, granted := &Contact{Database: r.Database, Format: r.Format}, true
-	if r.Format >= roster.HandledFormat {
-		const grantedSQL = "select has_column_privilege($1::text, 'handled_before', 'SELECT')"
-		if err := postgres.QueryRow(ctx, r.tx, grantedSQL, postgres.Quote(r.Schema)+".inbox").Scan(&granted); err != nil {
-			return nil, err
-		}
-	}
-	if !granted {
-		readable.Format = roster.HandledFormat - 1
-	}
-	return readable, nil
 }
 
 func scanWritten(scan postgres.Scan, of map[string]*records) error {

@@ -16,8 +16,6 @@ const (
 	maxCounted = 100_000
 	// maxListed is how many groups, and how many dead letters, a reading lists for one peer.
 	maxListed = 20
-	// pausesSince is the first format in which a consumer can be paused.
-	pausesSince = 20
 )
 
 // Inbox is the state of a peer's consumers. It has only its Status unless that is OK.
@@ -58,11 +56,9 @@ func (s *Survey) Inboxes(ctx context.Context) ([]Inbox, error) {
 }
 
 func (in *Inbox) readConsumers(ctx context.Context, r *reader) (err error) {
-	var paused []string
-	if r.Format >= pausesSince {
-		if paused, err = postgres.Collect(ctx, r.tx, func(name *string) []any { return []any{name} }, postgres.Statement(pausedSQL, r.Schema)); err != nil {
-			return err
-		}
+	paused, err := postgres.Collect(ctx, r.tx, func(name *string) []any { return []any{name} }, postgres.Statement(pausedSQL, r.Schema))
+	if err != nil {
+		return err
 	}
 	in.Consumers, err = postgres.Collect(ctx, r.tx, func(c *Consumer) []any {
 		return []any{&c.Name, &c.Topic, &c.LastActive, &c.Parked, &c.Blocked, &c.Dead}

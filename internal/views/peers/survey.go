@@ -17,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -157,8 +156,8 @@ func (s *Survey) Statuses() (all []Status) {
 func (c *Contact) Status() Status {
 	status := Status{Name: c.Name, State: OK, Format: c.Format}
 	switch {
-	case errors.Is(c.Err, ErrFormat):
-		status.State, status.Detail = Unknown, ErrFormat.Error()
+	case errors.Is(c.Err, postgres.ErrOldPeer):
+		status.State, status.Detail = Unknown, postgres.ErrOldPeer.Error()
 	case c.Err != nil:
 		status.State, status.Detail = Unknown, postgres.DescribePeer(c.Err)
 	case c.sameAs != nil && c.sameAs.Name == "":
@@ -168,9 +167,6 @@ func (c *Contact) Status() Status {
 	}
 	return status
 }
-
-// ErrFormat means that a peer's tables are older than those of any release.
-var ErrFormat = errors.New(`its tables are too old: run "millrace migrate up" there`)
 
 // greet reads the database's format, identity and clock.
 func (c *Contact) greet(ctx context.Context) error {
@@ -183,7 +179,7 @@ func (c *Contact) greet(ctx context.Context) error {
 		// The server read its clock during the round trip, so only a time outside the round trip counts.
 		c.Skew = max(time.Until(there), min(there.Sub(began), 0))
 		if c.Format < postgres.OldestFormat {
-			return ErrFormat
+			return postgres.ErrOldPeer
 		}
 		return nil
 	})
@@ -194,5 +190,5 @@ func (c *Contact) statement(name string) string {
 	if err != nil {
 		panic(fmt.Errorf("peers: %w", err)) // the names are constants
 	}
-	return postgres.Statement(roster.InFormat(string(text), c.Format), c.Schema)
+	return postgres.Statement(string(text), c.Schema)
 }

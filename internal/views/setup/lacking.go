@@ -78,7 +78,7 @@ func (g *Gaps) add(r migrations.Right, absent bool) {
 
 // split returns the gaps that stop a process's events, and the others.
 func (g Gaps) split(u Uses) (needed, spare Gaps) {
-	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < format}
+	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < postgres.OldestFormat}
 	spare = Gaps{schema: g.schema, role: g.role}
 	for i, r := range g.Rights {
 		if u.needs(r) {

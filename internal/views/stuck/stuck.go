@@ -37,12 +37,12 @@ const pollInterval = 250 * time.Millisecond
 var (
 	// ErrNoNote explains why Find has found nothing.
 	ErrNoNote = errors.New("no process has noted it as stuck under this event_id, which can differ from its message's UUID. " +
-		"A note comes after 5 s of nacks, but a process of 0.9.0 neither writes nor obeys one")
+		"A note comes after 5 s of nacks")
 	// ErrEnded means that the event has got another result before a process could set it aside.
 	ErrEnded = errors.New("it was not set aside")
 	// ErrNotObeyed means that the wait has ended without a result.
 	ErrNotObeyed = errors.New("no process has obeyed yet. If the event fails again in the same process, it still becomes a dead letter. " +
-		"A handler that hangs cannot obey: restart its process, with a HandlerTimeout. A paused consumer or a process of 0.9.0 does not obey either")
+		"A handler that hangs cannot obey: restart its process, with a HandlerTimeout. A paused consumer does not obey either")
 )
 
 // Event is the note of a stuck event. The commands print it as JSON.
@@ -106,10 +106,10 @@ func List(ctx context.Context, db *sql.DB, schema string, f Filter) ([]Event, er
 	return events, nil
 }
 
-// Visible is List for a view that must also work on older tables, and for a role that may not read errors. It then finds no event.
+// Visible is List for a view that must also work for a role that may not read errors. It then finds no event.
 func Visible(ctx context.Context, db *sql.DB, schema string, f Filter) ([]Event, error) {
 	events, err := List(ctx, db, schema, f)
-	if state := postgres.State(err); state == postgres.UndefinedTable || state == postgres.InsufficientPrivilege {
+	if postgres.State(err) == postgres.InsufficientPrivilege {
 		return nil, nil
 	}
 	return events, err

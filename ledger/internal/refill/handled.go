@@ -3,7 +3,6 @@ package refill
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"slices"
 	"time"
 
@@ -17,13 +16,11 @@ var (
 	periodSQL string
 	//go:embed sql/took_effect.sql
 	tookEffectSQL string
-	//go:embed sql/outdated.sql
-	outdatedSQL string
 	//go:embed sql/named.sql
 	namedSQL string
 )
 
-const readySQL = `select {{schema}}.clock(), to_regproc('{{schema}}.reopen_handled') is not null`
+const clockSQL = `select {{schema}}.clock()`
 
 // outboxAgeSQL reads the time, and for how many milliseconds the strictest cleaner keeps events. Without one, that is retention's default.
 const outboxAgeSQL = `select {{schema}}.clock(), coalesce(min((policy ->> 'outbox_ms')::bigint), 14 * 86400000) from {{schema}}.retention_cleaner`
@@ -40,11 +37,7 @@ type period struct {
 // SelectHandled makes Lacking return only events that took effect from since to before until, and that are among ids
 // if there are any. It sets Ordered, and returns the database's time.
 func (i *Inbox) SelectHandled(ctx context.Context, since, until time.Time, ids []string) (now time.Time, err error) {
-	var migrated bool
-	err = postgres.QueryRow(ctx, i.DB, i.query(readySQL)).Scan(&now, &migrated)
-	if err == nil && !migrated {
-		err = errors.New(`the consumer's tables are too old to handle events again: run "millrace migrate up" there`)
-	}
+	err = postgres.QueryRow(ctx, i.DB, i.query(clockSQL)).Scan(&now)
 	i.period, i.Ordered = &period{since, until, slices.Compact(slices.Sorted(slices.Values(ids)))}, true
 	return now, err
 }
@@ -105,9 +98,4 @@ func (i Inbox) NearRetention(ctx context.Context, written time.Time) (kept time.
 	err = postgres.QueryRow(ctx, i.DB, i.query(outboxAgeSQL)).Scan(&now, &milliseconds)
 	kept = time.Duration(milliseconds) * time.Millisecond
 	return kept, now.Sub(written) > kept-max(kept/5, time.Hour), err
-}
-
-// Outdated names the consumer's running processes that would fail on the follow-ups of an event that is handled again.
-func (i Inbox) Outdated(ctx context.Context) ([]string, error) {
-	return postgres.Collect(ctx, i.DB, func(name *string) []any { return []any{name} }, i.query(outdatedSQL), i.Consumer, i.Topic)
 }

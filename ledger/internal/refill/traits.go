@@ -3,7 +3,6 @@ package refill
 import (
 	"context"
 	_ "embed"
-	"strings"
 	"time"
 
 	"github.com/lib/pq"
@@ -19,35 +18,22 @@ var (
 	handledSQL string
 )
 
-const beforeRosterSQL = `select to_regclass('{{schema}}.inbox_process') is null`
-
 // Traits are the facts about a consumer that decide whether a refill is safe.
 type Traits struct {
 	Declared      bool       // its processes declare themselves, so they read the inbox
 	FirstFinished *time.Time // nil if it has no finished row
-
-	beforeRoster bool // a peer's tables know neither declarations nor skips
 }
 
 // Traits reads the consumer's traits.
 func (i Inbox) Traits(ctx context.Context) (t Traits, err error) {
-	if err := postgres.QueryRow(ctx, i.DB, i.query(beforeRosterSQL)).Scan(&t.beforeRoster); err != nil {
+	if t.Declared, err = roster.IsDeclared(ctx, i.DB, i.Schema, i.Consumer, i.Topic); err != nil {
 		return t, err
-	}
-	if !t.beforeRoster {
-		if t.Declared, err = roster.IsDeclared(ctx, i.DB, i.Schema, i.Consumer, i.Topic); err != nil {
-			return t, err
-		}
 	}
 	err = postgres.QueryRow(ctx, i.DB, i.query(firstFinishedSQL), i.Consumer, i.Topic).Scan(&t.FirstFinished)
 	return t, err
 }
 
 // Handled reports for each event whether it has taken effect.
-func (i Inbox) Handled(ctx context.Context, t Traits, ids []string) ([]bool, error) {
-	statement := handledSQL
-	if t.beforeRoster {
-		statement = strings.ReplaceAll(statement, "{{took_effect}}", "i.state = 'done'")
-	}
-	return postgres.Collect(ctx, i.DB, func(is *bool) []any { return []any{is} }, i.query(statement), i.Consumer, pq.StringArray(ids))
+func (i Inbox) Handled(ctx context.Context, ids []string) ([]bool, error) {
+	return postgres.Collect(ctx, i.DB, func(is *bool) []any { return []any{is} }, i.query(handledSQL), i.Consumer, pq.StringArray(ids))
 }

@@ -40,16 +40,14 @@ func (i Inbox) Window(ctx context.Context) (Window, error) {
 	return w, err
 }
 
-// Expiring returns the ids of the events whose rows a peer may soon delete. A peer with the tables or grants of an earlier release
-// does not tell its window, and has no such events. Neither has the producer's own inbox, whose rows stay with their events.
+// Expiring returns the ids of the events whose rows a peer may soon delete. The producer's own inbox has no such events,
+// because its rows stay with their events.
 func (i Inbox) Expiring(ctx context.Context, events []Event) ([]string, error) {
 	if !i.Peer {
 		return nil, nil
 	}
 	w, err := i.Window(ctx)
-	if state := postgres.State(err); state == postgres.InsufficientPrivilege || state == postgres.UndefinedTable {
-		return nil, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	return postgres.Collect(ctx, i.DB, func(id *string) []any { return []any{id} }, i.query(handledBeforeSQL), i.Consumer, IDs(events), w.Edge())

@@ -60,7 +60,6 @@ type absences struct {
 
 	topicID       string
 	passed        map[int32]int64
-	traced        bool // the peer records its purges
 	untracedUntil *time.Time
 }
 
@@ -92,7 +91,7 @@ func (e Event) asSent() offsets.Sent {
 
 // mayBePurgedUntraced reports whether the event is old enough for a purge that left no record. Retention deletes the oldest rows first.
 func (a absences) mayBePurgedUntraced(e Event) bool {
-	untraced := !a.traced || a.untracedUntil != nil && e.CreatedAt.Before(*a.untracedUntil)
+	untraced := a.untracedUntil != nil && e.CreatedAt.Before(*a.untracedUntil)
 	return untraced && a.Cleaned && (a.Oldest == nil || e.CreatedAt.Before(a.Oldest.Add(clockSkew)))
 }
 

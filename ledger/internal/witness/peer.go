@@ -28,12 +28,6 @@ var (
 	rowsSQL string
 )
 
-// The formats in which a peer's tables changed in a way that matters here.
-const (
-	offsetsFormat = 15 // inbox_offset
-	purgesFormat  = 19 // inbox_purged and inbox_skip
-)
-
 // ErrOtherServer means that two answers of one run came from different servers, or from before and after a restart.
 const ErrOtherServer = Unreachable("it restarted during the run, or its address leads to several servers")
 
@@ -76,7 +70,7 @@ func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (A
 		return Account{}, err
 	}
 	if p.Format < postgres.OldestFormat {
-		return Account{}, Unreachable(fmt.Sprintf("its tables have format %d: run millrace migrate up there, to %d or later", p.Format, postgres.OldestFormat))
+		return Account{}, Unreachable(postgres.ErrOldPeer.Error())
 	}
 	seals, err := json.Marshal(then.Seals)
 	if err != nil {
@@ -111,9 +105,6 @@ func (p *Peer) Open(ctx context.Context, topics map[string]string, then Mark) (A
 
 // owed counts the events that these readers have skipped, and now have a route for.
 func (p *Peer) owed(ctx context.Context, readers []Reader) (owed []roster.Skipped, err error) {
-	if p.Format < roster.Format {
-		return nil, nil
-	}
 	all, err := inPeer(ctx, p, func(ctx context.Context, tx *sql.Tx) ([]roster.Skipped, error) { return roster.Owed(ctx, tx, p.Schema) })
 	for _, s := range all {
 		s.Consumer = p.Name + "/" + s.Consumer
@@ -153,7 +144,7 @@ func (p *Peer) States(ctx context.Context, reader Reader, events []Event) ([]str
 	if !slices.Contains(states, Awaiting) {
 		return states, nil
 	}
-	absences := absences{topicID: p.topics[reader.Topic], passed: passed, traced: p.Format >= purgesFormat, untracedUntil: p.UntracedUntil}
+	absences := absences{topicID: p.topics[reader.Topic], passed: passed, untracedUntil: p.UntracedUntil}
 	if err := p.read(ctx, &absences, absencesSQL, consumer, reader.Topic, p.topics[reader.Topic]); err != nil {
 		return nil, err
 	}
@@ -201,22 +192,6 @@ func inPeer[T any](ctx context.Context, p *Peer, question func(context.Context, 
 	return none, Unreachable(postgres.DescribePeer(err))
 }
 
-// absent stands in for the tables that older formats lack.
-var absent = []struct {
-	table, columns string
-	before         int
-}{
-	{"inbox_offset", "consumer text, topic text, topic_id text, kafka_partition integer, next_offset bigint", offsetsFormat},
-	{"inbox_purged", "consumer text, topic text, topic_id text, kafka_partition integer, below bigint, duplicates_below bigint", purgesFormat},
-	{"inbox_skip", "consumer text, topic text, topic_id text, kafka_partition integer, to_offset bigint, reason text", purgesFormat},
-}
-
 func (p *Peer) query(statement string) string {
-	statement = roster.InFormat(statement, p.Format)
-	for _, a := range absent {
-		if p.Format < a.before {
-			statement = strings.ReplaceAll(statement, "{{schema}}."+a.table, "(select * from json_to_recordset('[]') absent("+a.columns+"))")
-		}
-	}
 	return postgres.Statement(strings.ReplaceAll(statement, "{{identity}}", identitySQL), p.Schema)
 }

@@ -1,6 +1,6 @@
 -- Lists the topics of the processes that have not stopped, and whose heartbeat is not late. $1 that limit in milliseconds.
 -- A process that has let a lease run out since its heartbeat is probably dead, and is left out too.
--- A cursor's owner is the id of its process. Programs of 0.5.0 and wrapped subscribers use another id, so their name counts.
+-- A cursor's owner is the id of its process. A wrapped subscriber uses another id, so its name counts.
 -- Rows: process, name, consumer, topic, heartbeat, its age in nanoseconds, whether the process reads the topic. One heartbeat
 -- gives each of its rows another time, so the first stands for all.
 select p.process::text, p.name, p.consumer, p.topic, min(p.seen_at) over (partition by p.process), (extract(epoch from t.now - p.seen_at) * 1e9)::bigint,

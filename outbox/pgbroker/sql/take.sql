@@ -1,7 +1,7 @@
 -- Takes a cursor, or makes it at the oldest event. While another process has the cursor, this locks and writes nothing. A lease that
 -- ends too far ahead was written before the clock was set back, and does not count.
 -- Of two processes that take at once, the second finds another owner than its snapshot has, and gives way.
--- An offer to another process is respected for $6 milliseconds after its end, because a program of 0.5.0 can take it only then.
+-- An offer to another process is respected for $6 milliseconds after its end, because a wrapped subscriber can take it only then.
 -- $1 consumer, $2 topic, $3 owner, $4 lease in milliseconds, $5 owner's name. At most one row: next, the topic's end, anchor.
 insert into {{schema}}.inbox_cursor as c (consumer, topic, next, owner, owner_name, lease_until)
 select $1::text, $2::text, coalesce((select min(first) from {{schema}}.outbox_log where topic = $2::text), {{schema}}.log_end($2::text)),

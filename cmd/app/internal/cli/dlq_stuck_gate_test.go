@@ -49,7 +49,7 @@ func TestSetAsideSaysWhyItHasNoResult(t *testing.T) {
 	do(2, "dlq", "set-aside", "s-1")
 	do(0, "dlq", "set-aside", "s-1", "--dry-run")
 	do(5, "dlq", "set-aside", "", "--consumer", "mail", "--reason", "r")
-	require.Contains(t, do(5, "dlq", "set-aside", "typo", "--reason", "r").stderr, "0.9.0")
+	require.Contains(t, do(5, "dlq", "set-aside", "typo", "--reason", "r").stderr, "5 s of nacks")
 	require.Contains(t, do(6, "dlq", "set-aside", "s-3", "--reason", "r").stderr, "is dead in consumer billing")
 	require.Contains(t, do(2, "dlq", "set-aside", "s-2", "--reason", "r").stderr, "--consumer billing, or mail")
 	require.Contains(t, do(4, "dlq", "set-aside", "s-2", "--consumer", "mail", "--reason", "why", "--timeout", "100ms").stderr, "no process has obeyed")

@@ -44,7 +44,7 @@ func (e *examination) peerChecks(ctx context.Context) ([]Check, error) {
 			checks = append(append(checks, answers), asked[c]...)
 		case state == postgres.InsufficientPrivilege:
 			checks = append(checks, answers, failed("peer.rights:"+c.Name, "%s", status.Detail))
-		case errors.Is(c.Err, peers.ErrFormat), state == postgres.UndefinedTable, state == postgres.UndefinedSchema:
+		case errors.Is(c.Err, postgres.ErrOldPeer), state == postgres.UndefinedTable, state == postgres.UndefinedSchema:
 			checks = append(checks, answers, failed("peer.format:"+c.Name, "%s", status.Detail))
 		default:
 			checks = append(checks, failed(reach, "%s. Its consumers are unknown until it answers, and retention keeps their events", status.Detail))

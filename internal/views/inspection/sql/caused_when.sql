@@ -1,5 +1,5 @@
 -- Lists when an event may have caused others: when it was written, and when its first ten consumers last changed it.
--- A skip counts too: its middleware can write events, and the tables of an older peer cannot tell it apart.
+-- A skip counts too, because its middleware can write events.
 -- $1 event_id. Rows: Unix seconds, in order. Indexes: outbox_pkey, inbox_pkey.
 select floor(date_part('epoch', created_at))::bigint from {{schema}}.outbox where event_id = $1::text
  union

@@ -5,6 +5,6 @@ select i.*
  cross join lateral (
        select event_id, consumer, state, topic, kafka_partition, kafka_offset, attempts, deaths, replays, coalesce(error_class, ''),
               coalesce(last_error, ''), coalesce(owner, ''), coalesce(corrected_by, ''), coalesce(replay_id::text, ''), created_at, updated_at,
-              coalesce({{skip}}, ''), coalesce({{unrouted_type}}, ''), {{handled_before}}
+              coalesce(skip, ''), coalesce(unrouted_type, ''), handled_before
          from {{schema}}.inbox where consumer = k.consumer and event_id = e.id limit 1) i
  order by i.consumer

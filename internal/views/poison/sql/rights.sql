@@ -1,4 +1,4 @@
--- Says what this role may read. A refused statement would abort the caller's transaction, and older tables may lack a part.
+-- Says what this role may read. A refused statement would abort the caller's transaction.
 -- No parameters. One row: whether it may read copies, the list of copies with derived ids, and refills. Indexes: the catalog's.
 with readable as materialized (
   select wanted.relation || '.' || attname as name

@@ -3,6 +3,6 @@
 select (select true from {{schema}}.inbox where consumer = $1::text and topic = $2::text
          order by date_trunc('second', updated_at at time zone 'UTC') desc limit 1) is not null
        or exists (select from {{schema}}.retention_consumer c where consumer = $1::text and topic = $2::text
-                   and to_jsonb(c) ->> 'witness' is null), -- a peer's tables may be older than that column
+                   and c.witness is null),
        (select coalesce(json_agg(p), '[]')::text from {{schema}}.inbox_purged p where consumer = $1::text and topic = $2::text),
        (select consumed_until from {{schema}}.ledger_control)

@@ -9,7 +9,7 @@ with renewed as (
    where relay_id = $1::text::uuid and lease_until > {{schema}}.clock() and (select {{schema}}.anchor()) = $3::text
   returning true
 ), relay as (
-  select relay_id, name, lease_until, to_json(r) ->> 'cluster_id' as cluster_id, -- a relay also works before migration 51 adds that column
+  select relay_id, name, lease_until, cluster_id,
          lease_until > {{schema}}.clock() and relay_id <> all($4::text[]::uuid[]) as live,
          lease_until > {{schema}}.clock() + lease_ms * interval '1 millisecond' as ahead, lease_ms
     from {{schema}}.outbox_relay r
