@@ -55,7 +55,7 @@ func TestInputOfCommands(t *testing.T) {
 		correct := func(code int, content string, flags ...string) string {
 			return operate(t, dsn)(code, append([]string{"dlq", "correct", "dead", "--reason", "r", "--payload", savedFile(t, content)}, flags...)...).stderr
 		}
-		require.Contains(t, correct(2, `{"n":2,}`, "--dry-run"), "trailing comma")
+		require.Contains(t, correct(2, `{"n":2,}`, "--dry-run"), "not JSON at line 1")
 		require.Contains(t, correct(2, ""), "--raw")
 		require.Contains(t, correct(1, strings.Repeat("1", 3<<20)), "too large")
 		correct(0, "text", "--raw", "--dry-run")
@@ -101,7 +101,7 @@ func TestInputOfSettings(t *testing.T) {
 		"line 2 begins a second YAML document":   "schema: a\n---\nschema: b\n",
 		"line 3 repeats the key relay of line 1": "relay:\n  lease: 15s\nrelay:\n  batch_size: 10\n",
 		`line 2: "soon" is not valid`:            "relay:\n  lease: soon\n",
-		"indent with spaces":                     "relay:\n\tlease: 1s\n",
+		"line 2: found character":                "relay:\n\tlease: 1s\n",
 		"more than 262144 bytes":                 strings.Repeat("# padding\n", 30_000),
 	} {
 		t.Run(cause, func(t *testing.T) {

@@ -32,8 +32,9 @@ func newPublish(a *app) *cobra.Command {
 		Use:   "publish --topic TOPIC",
 		Short: "Write the events of a JSON file to the outbox",
 		Long: `Writes the events of a file to the outbox, in transactions of --batch events.
-The file has one JSON object a line, or one JSON array. It may be gzipped, and
-in UTF-8 or UTF-16. Blank lines and lines that begin with # or // are skipped.
+The file has one JSON object a line, or one JSON array. It is in UTF-8, or in
+UTF-16 with a byte order mark. A file whose name ends in .gz is unpacked.
+Blank lines and lines that begin with # or // are skipped.
 
   {"event_id": "...", "event_type": "order.paid", "event_version": 1,
    "aggregate_type": "order", "aggregate_id": "4711", "aggregate_version": 3,

@@ -1,8 +1,8 @@
 // Package input reads the JSON files that commands take: events, operations, payloads and schemas. Memory is bounded, an interrupt
-// ends every wait, and an error names the cause, the place and the remedy.
+// ends every wait, and an error names the cause and the place.
 //
 //	file, err := input.Open(ctx, name, stdin)
-//	record, err := input.NewRecords(file).Next()
+//	record, err := input.NewRecords(name, file).Next()
 package input
 
 import (
@@ -15,6 +15,8 @@ import (
 
 // File is a file or a pipe whose reads end with the context of Open.
 type File struct {
+	Name string // as given to Open
+
 	chunks chan chunk
 	ahead  chunk // received, but not read yet
 	done   <-chan struct{}
@@ -37,7 +39,7 @@ func Open(ctx context.Context, name string, stdin io.Reader) (*File, error) {
 		source, release = file, func() { file.Close() }
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	f := &File{chunks: make(chan chunk), done: ctx.Done(), stop: func() { cancel(); release() }}
+	f := &File{Name: name, chunks: make(chan chunk), done: ctx.Done(), stop: func() { cancel(); release() }}
 	if file, ok := source.(*os.File); ok {
 		info, err := file.Stat()
 		if err == nil && info.IsDir() {

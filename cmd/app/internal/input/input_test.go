@@ -20,9 +20,9 @@ import (
 )
 
 // read returns the field a of each record, and the errors of the others.
-func read(t *testing.T, source io.Reader) (values []string, refused error) {
+func read(t *testing.T, name string, source io.Reader) (values []string, refused error) {
 	t.Helper()
-	for records := input.NewRecords(source); ; {
+	for records := input.NewRecords(name, source); ; {
 		record, err := records.Next()
 		if errors.Is(err, io.EOF) {
 			return values, refused
@@ -47,9 +47,9 @@ func TestEveryFormOfAFileGivesTheSameRecords(t *testing.T) {
 	for _, file := range []string{
 		one + "\n" + two + "\n", "\ufeff" + one + "\r\n\ufeff" + two + "\r\n\x1a", "\n# top\n" + one + "\n  // middle\n" + two,
 		"[" + one + "," + two + "]", "[\r\n" + one + ",\r\n# page 2\r\n" + two + ",\r\n]\r\n", "[" + one + "]\n[]\n[ " + two + "]",
-		"{\n  \"a\": 1\n}\n" + two, gzipped(t, "\ufeff["+one+","+two+"]"),
+		"{\n  \"a\": 1\n}\n" + two, "\ufeff[" + one + "," + two + "]",
 	} {
-		values, refused := read(t, iotest.OneByteReader(strings.NewReader(file)))
+		values, refused := read(t, "events.json", iotest.OneByteReader(strings.NewReader(file)))
 		require.NoError(t, refused, file)
 		require.Equal(t, []string{"1", `"]}\"\\"`}, values, file)
 	}
@@ -57,33 +57,50 @@ func TestEveryFormOfAFileGivesTheSameRecords(t *testing.T) {
 
 func TestARefusalNamesItsCause(t *testing.T) {
 	for cause, file := range map[string]string{
-		"spreadsheet": "PK\x03\x04", "CSV": "id;payload\n", "XML": "<events>", "YAML": "- a: 1", "CR alone": "# top\r{}\r{}",
-		"contains the control character":       "{\"a\tb\": 1}",
-		"line 2, column 2: “ is a curly quote": "\n{“a”: 1}", "trailing comma": `{"a": 1,}`, "no NaN": `{"a": NaN}`,
-		"Windows-1252": "{\"a\": \"\xfc\"}", "single quote": "{'a': 1}", "backslash": `{"a": "C:\dir"}`, "ends too early": `{"a": 1`,
-		"ends inside": `[{"a": 1},`, "missing quote": "[{\"a: 1},\n{}]", "gzip file is cut off": gzipped(t, `{"a": 1}`)[:20],
-		"Markdown":    "```json\n{}\n```",
-		"longer than": strings.Repeat("x", 17<<20), "levels": `{"a":` + strings.Repeat("[", 20_000),
+		"not a JSON object": "id;payload\n", "CR alone": "# top\r{}\r{}", "not JSON at line 2, column 2": "\n{“a”: 1}",
+		"not UTF-8 at line 1, column 8": "{\"a\": \"\xfc\"}", "not UTF-8 at line 1, column 9": "\ufeff{\"a\": \"b\xfc\"}",
+		"ends inside": `[{"a": 1},`, "missing quote": "[{\"a: 1},\n{}]",
+		"longer than": strings.Repeat("x", 17<<20), "depth": `{"a":` + strings.Repeat("[", 20_000),
 	} {
-		_, refused := read(t, strings.NewReader(file))
+		_, refused := read(t, "events.json", strings.NewReader(file))
+		require.ErrorContains(t, refused, cause)
+	}
+}
+
+func TestOnlyTheNameSaysThatAFileIsPacked(t *testing.T) {
+	const lines = `{"a": 1}` + "\n" + `{"a": 2}` + "\n"
+	packed := gzipped(t, "\ufeff"+lines)
+	values, refused := read(t, "events.jsonl.GZ", strings.NewReader(packed))
+	require.NoError(t, refused)
+	require.Equal(t, []string{"1", "2"}, values)
+	for cause, c := range map[string]struct{ name, content string }{
+		"not a JSON object": {"-", packed},
+		"unpacked: gzip":    {"plain.gz", lines},
+		"unpacked: EOF":     {"empty.gz", ""},
+		"unexpected EOF":    {"cut.gz", packed[:len(packed)-4]},
+	} {
+		_, refused := read(t, c.name, strings.NewReader(c.content))
 		require.ErrorContains(t, refused, cause)
 	}
 }
 
 func TestOperationsAreReadAsSpreadsheetsWriteThem(t *testing.T) {
-	got, err := input.Operations(strings.NewReader(
+	got, err := input.Operations("", strings.NewReader(
 		`[{"operation_id": "1", "Operation": "Pay", "order_id": "o", "expected_version": 1.0, "sku": null, "card_declined": "TRUE"}]`))
 	require.NoError(t, err)
 	require.Equal(t, []orders.Operation{{ID: "1", Kind: orders.Pay, OrderID: "o", ExpectedVersion: 1, CardDeclined: true}}, got)
-	_, err = input.Operations(strings.NewReader(`{"quantity": "two"}`))
+	_, err = input.Operations("", strings.NewReader(`{"quantity": "two"}`))
 	require.ErrorContains(t, err, `line 1: quantity is "two": write a whole number`)
 }
 
 func TestACorrectionOfBinaryDataKeepsItsBytes(t *testing.T) {
 	file := []byte(gzipped(t, "{}"))
-	payload, err := input.Correction([]byte(gzipped(t, "[]")), file)
+	payload, err := input.Correction([]byte(gzipped(t, "[]")), "mended.gz", file)
 	require.NoError(t, err)
 	require.Equal(t, file, payload)
+	payload, err = input.Correction([]byte("[]"), "mended.gz", file)
+	require.NoError(t, err)
+	require.Equal(t, "{}", string(payload))
 }
 
 func TestASilentPipeDoesNotBlockAnInterrupt(t *testing.T) {
@@ -107,12 +124,12 @@ func FuzzRecords(f *testing.F) {
 	f.Add("[{},\n# a\n}]\"")
 	f.Add(`{"operation": "pay", "operation_id": "1", "order_id": "o", "quantity": 1e2}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		values, _ := read(t, strings.NewReader(text))
-		if operations, err := input.Operations(strings.NewReader(text)); err == nil {
+		values, _ := read(t, "events.json", strings.NewReader(text))
+		if operations, err := input.Operations("", strings.NewReader(text)); err == nil {
 			require.Len(t, operations, len(values))
 		}
 		if file := `[{"a":` + text + `},{"a":2}]`; json.Valid([]byte(text)) && input.CheckJSON([]byte(file), 1) == nil {
-			values, refused := read(t, strings.NewReader(file))
+			values, refused := read(t, "events.json", strings.NewReader(file))
 			require.NoError(t, refused)
 			require.Equal(t, []string{strings.TrimSpace(text), "2"}, values)
 		}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -13,9 +12,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
-
-// OnlyCR explains a file whose lines no command can split.
-const OnlyCR = "the lines end with CR alone: save the file with LF or CRLF"
 
 const maxFields = 100_000
 
@@ -37,45 +33,7 @@ func CheckJSON(text []byte, line int) error {
 	for at > 0 && !utf8.RuneStart(text[at]) { // from Go 1.27 on, the offset lies behind the whole character
 		at--
 	}
-	return fmt.Errorf("not JSON at %s: %s", usertext.Place(text, line, at), mistake(text[:at], text[at:], syntax.Error()))
-}
-
-var foreignWord = regexp.MustCompile(`^(NaN|Infinity|None|True|False|TRUE|FALSE|NULL|undefined)\b`)
-
-// mistake names the usual causes of a syntax error at the start of rest.
-func mistake(before, rest []byte, parser string) string {
-	r, _ := utf8.DecodeRune(rest)
-	switch {
-	case strings.Contains(parser, "unexpected end"):
-		return "it ends too early: add the missing quote or bracket, or join the lines of the object"
-	case strings.Contains(parser, "max depth"):
-		return "it has more than 10000 levels: nest it less deeply"
-	case strings.Contains(parser, "escape"):
-		return `a backslash begins no escape: write \\ for a backslash`
-	case strings.Contains(parser, "in string"):
-		return fmt.Sprintf("a string contains the control character %q: escape it, or add the missing quote", r)
-	case strings.ContainsRune("“”„‘’«»", r):
-		return fmt.Sprintf(`%c is a curly quote: write " instead`, r)
-	case r == '\'':
-		return `a single quote: write " instead`
-	case bytes.HasPrefix(rest, []byte("```")):
-		return "a Markdown code fence: remove that line"
-	case r == '/', r == '#':
-		return "a comment: remove it"
-	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimSpace(before), []byte(",")), string(rest) == ",":
-		return "a trailing comma: remove it"
-	case foreignWord.Match(rest):
-		return fmt.Sprintf("JSON has no %s: write a number, a string, true, false or null", foreignWord.Find(rest))
-	case r >= utf8.RuneSelf:
-		return fmt.Sprintf("the character %#U is outside a string: remove it", r)
-	case strings.Contains(parser, "after top-level") && bytes.HasSuffix(before, []byte("\r")):
-		return OnlyCR
-	case strings.Contains(parser, "after top-level"):
-		return "something follows the JSON value: remove it, or give each event its own line"
-	case strings.Contains(parser, "beginning of"):
-		return fmt.Sprintf("%q is unexpected: put names and strings in double quotes", r)
-	}
-	return parser + ": check the commas, colons and quotes"
+	return fmt.Errorf("not JSON at %s: %w", usertext.Place(text, line, at), syntax)
 }
 
 // Fields checks that the record is a JSON object, and splits it like Object.
@@ -84,36 +42,12 @@ func (r Record) Fields() (map[string]json.RawMessage, error) {
 		return nil, r.Err
 	}
 	if !bytes.HasPrefix(r.Text, []byte("{")) {
-		return nil, fmt.Errorf("not a JSON object, it looks like %s: write one {...} a line, or begin a comment with #", looksLike(r.Text))
+		return nil, errors.New("not a JSON object: write one {...} a line in UTF-8, or begin a comment with #")
 	}
 	if err := CheckJSON(r.Text, r.Line); err != nil {
 		return nil, err
 	}
 	return Object(r.Text)
-}
-
-var yamlLine = regexp.MustCompile(`^(---|- |\w+:( |$))`)
-
-func looksLike(text []byte) string {
-	switch {
-	case bytes.IndexByte(text, 0) >= 0 || !utf8.Valid(text):
-		return "binary data, or text that is not UTF-8"
-	case bytes.HasPrefix(text, []byte("[")):
-		return "an array"
-	case bytes.HasPrefix(text, []byte("<")):
-		return "XML or HTML"
-	case bytes.HasPrefix(text, []byte(`"{`)):
-		return "JSON in quotes, as a CSV export writes it"
-	case bytes.HasPrefix(text, []byte("```")):
-		return "a Markdown code fence"
-	case yamlLine.Match(text):
-		return "YAML"
-	case bytes.Contains(text, []byte(`":`)) && !bytes.Contains(text, []byte(`"":`)):
-		return "a part of an object"
-	case bytes.ContainsAny(text, ",;\t"):
-		return "CSV"
-	}
-	return "plain text"
 }
 
 // Object splits valid JSON into its raw fields. Unlike json.Unmarshal, it is case-sensitive and refuses duplicate names.

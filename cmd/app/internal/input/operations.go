@@ -14,9 +14,9 @@ import (
 )
 
 // Operations reads the demo's operations. It stops at the first mistake and names its line.
-func Operations(source io.Reader) ([]orders.Operation, error) {
+func Operations(name string, source io.Reader) ([]orders.Operation, error) {
 	var operations []orders.Operation
-	for records := NewRecords(source); ; {
+	for records := NewRecords(name, source); ; {
 		record, err := records.Next()
 		if errors.Is(err, io.EOF) {
 			return operations, nil

@@ -24,6 +24,9 @@ var (
 	spread = regexp.MustCompile(`^(\[[ \t]*[{\]\r\n]|\{[ \t\r]*\n)`)
 )
 
+// ErrOnlyCR explains a file whose lines no command can split.
+var ErrOnlyCR = errors.New("the lines end with CR alone: save the file with LF or CRLF")
+
 // Record is one line of a file, or one element of an array.
 type Record struct {
 	Line int    // where it begins, from 1
@@ -34,6 +37,7 @@ type Record struct {
 // Records splits JSON lines, a JSON array or a series of indented objects, in any encoding that usertext.Text reads.
 // It skips blank lines and lines that begin with # or //.
 type Records struct {
+	name   string
 	source io.Reader
 	r      *bufio.Reader
 	line   int
@@ -43,8 +47,10 @@ type Records struct {
 	inArray      bool
 }
 
-// NewRecords returns the records of source.
-func NewRecords(source io.Reader) *Records { return &Records{source: source, line: 1} }
+// NewRecords returns the records of the file with that name, which source reads.
+func NewRecords(name string, source io.Reader) *Records {
+	return &Records{name: name, source: source, line: 1}
+}
 
 // Next returns the next record. The error is io.EOF or context.Canceled. If the rest of the file cannot be read, one last record
 // has the cause.
@@ -65,7 +71,7 @@ func (r *Records) Next() (Record, error) {
 
 func (r *Records) next() (_ Record, err error) {
 	if r.r == nil {
-		if r.r, err = usertext.Text(r.source); err != nil {
+		if r.r, err = usertext.Text(r.name, r.source); err != nil {
 			return Record{}, err
 		}
 	}
@@ -131,7 +137,7 @@ func (r *Records) readLine() (Record, error) {
 		// Joined files have a byte order mark in the middle, and the copy command of Windows ends them with Ctrl-Z.
 		record.Text = bytes.TrimSpace(bytes.Trim(record.Text, usertext.ByteOrderMark+"\x1a"))
 		if !bytes.HasPrefix(record.Text, []byte("{")) && bytes.Contains(record.Text, []byte("\r{")) {
-			record.Err = errors.New(OnlyCR) // a comment would otherwise hide the whole file
+			record.Err = ErrOnlyCR // a comment would otherwise hide the whole file
 		}
 		return record, nil
 	}

@@ -72,7 +72,7 @@ var errRollBack = errors.New("roll back")
 
 // File publishes a file. The report is valid after an error too, because committed batches stay written.
 func File(ctx context.Context, db *sql.DB, file *input.File, config Config) (Report, error) {
-	r := run{Config: config, db: db, records: input.NewRecords(file), repeats: map[uint64]uint32{}}
+	r := run{Config: config, db: db, records: input.NewRecords(file.Name, file), repeats: map[uint64]uint32{}}
 	r.report = Report{Refused: []Refusal{}, DryRun: config.DryRun}
 	var err error
 	r.publisher, err = outbox.NewContextPublisher(outbox.PublisherConfig{Schema: r.Schema, MaxRecordBytes: r.MaxRecordBytes}, nil)

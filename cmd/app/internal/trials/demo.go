@@ -253,7 +253,7 @@ func (f demoFlags) operations(ctx context.Context, stdin io.Reader) ([]orders.Op
 		return nil, command.Usage(fmt.Errorf("--from: %w", err))
 	}
 	defer file.Close()
-	operations, err := input.Operations(file)
+	operations, err := input.Operations(f.from, file)
 	if err != nil {
 		return nil, command.Usage(fmt.Errorf("--from %s: %w", f.from, err))
 	}
