@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/measure"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 )
 
 // createTopics makes topics whose records carry the broker's time.
@@ -40,7 +40,7 @@ func deleteTopics(ctx context.Context, client *kgo.Client, topics ...string) err
 func scan(ctx context.Context, brokers []string, topic string, f func(*kgo.Record)) error {
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	return lab.ScanTopic(ctx, []kgo.Opt{kgo.SeedBrokers(brokers...)}, topic, f)
+	return recording.ScanTopic(ctx, []kgo.Opt{kgo.SeedBrokers(brokers...)}, topic, f)
 }
 
 // plainLimit is how many records a second a plain producer gets onto the broker.

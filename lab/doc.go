@@ -4,10 +4,6 @@
 // A [History] is recorded independently of the code under test. It holds your own tables, the whole topics and the injected
 // faults. [Judge] compares them:
 //
-//	journal, err := lab.NewJournal(lab.JournalConfig{}) // tables for operations, events, effects and balances
-//	...
-//	history, err := journal.History(ctx, db)
-//	history.Records, err = lab.ReadTopics(ctx, options, "orders")
 //	for _, violation := range lab.Judge(history) {
 //		fmt.Println(violation)
 //	}

@@ -18,8 +18,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// DefaultMaxDelay is the longest delay unless Faults.MaxDelay says otherwise.
-const DefaultMaxDelay = 100 * time.Millisecond
+// defaultMaxDelay is the longest delay unless Faults.MaxDelay says otherwise.
+const defaultMaxDelay = 100 * time.Millisecond
 
 // ErrInjected is wrapped by every error that Faults injects.
 var ErrInjected = errors.New("lab: injected")
@@ -83,7 +83,7 @@ func (f Faults) Validate() error {
 }
 
 func (f *Faults) setDefaults() {
-	f.MaxDelay = cmp.Or(f.MaxDelay, DefaultMaxDelay)
+	f.MaxDelay = cmp.Or(f.MaxDelay, defaultMaxDelay)
 	if f.Wait == nil {
 		f.Wait = wait
 	}

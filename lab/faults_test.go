@@ -144,7 +144,7 @@ func TestDelaysAreBoundedAndDriven(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, p.Publish(topic, keyed(0, 1)))
 	require.Len(t, asked, 1)
-	require.LessOrEqual(t, asked[0], lab.DefaultMaxDelay)
+	require.LessOrEqual(t, asked[0], 100*time.Millisecond)
 }
 
 func TestAPublisherSaysWhatIsNotSo(t *testing.T) {

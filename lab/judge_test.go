@@ -7,14 +7,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/lab"
 )
 
 func TestAHealthyHistoryHasNoViolation(t *testing.T) {
 	require.Empty(t, lab.Judge(healthy()))
-	require.Equal(t, lab.Counts{
+	require.Equal(t, recording.Counts{
 		Committed: 6, Published: 6, Records: 7, WireDuplicates: 1, Effects: 12, Absorbed: 2, Faults: 1,
-	}, lab.Count(healthy()))
+	}, recording.Count(healthy()))
 	require.Empty(t, lab.Judge(lab.History{}), "nothing happened")
 }
 

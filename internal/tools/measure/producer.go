@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 )
 
 const (
@@ -61,7 +61,7 @@ func PlainRate(
 		return 0, err
 	}
 	var m Meter
-	err = lab.ScanTopic(ctx, options, topic, func(r *kgo.Record) { m.Add(r.Timestamp) })
+	err = recording.ScanTopic(ctx, options, topic, func(r *kgo.Record) { m.Add(r.Timestamp) })
 	if err == nil && m.total != count {
 		err = fmt.Errorf("%d records of %d are on the topic", m.total, count)
 	}
@@ -91,7 +91,7 @@ func Produce(ctx context.Context, client *kgo.Client, topic string, samples []kg
 
 // Appended is how many records a topic has, without reading them.
 func Appended(ctx context.Context, client *kgo.Client, topic string) (n int64, err error) {
-	ends, err := lab.HighWatermarks(ctx, client, topic)
+	ends, err := recording.HighWatermarks(ctx, client, topic)
 	for _, end := range ends {
 		n += end
 	}

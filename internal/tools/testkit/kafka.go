@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 )
 
 // kafkaTimeout bounds one call to the broker, however many records it reads.
@@ -155,7 +155,7 @@ func ReadTopicOn(t testing.TB, addresses []string, topic string) []*kgo.Record {
 	ctx, cancel := context.WithTimeout(context.Background(), kafkaTimeout)
 	defer cancel()
 	var records []*kgo.Record
-	err := lab.ScanTopic(ctx, []kgo.Opt{kgo.SeedBrokers(addresses...)}, topic, func(r *kgo.Record) { records = append(records, r) })
+	err := recording.ScanTopic(ctx, []kgo.Opt{kgo.SeedBrokers(addresses...)}, topic, func(r *kgo.Record) { records = append(records, r) })
 	require.NoError(t, err)
 	slices.SortStableFunc(records, func(a, b *kgo.Record) int { return cmp.Compare(a.Partition, b.Partition) })
 	return records

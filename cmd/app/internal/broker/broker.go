@@ -21,9 +21,9 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/lab"
 )
 
 // Options returns the options for a client that gives up when the brokers are unreachable.
@@ -39,7 +39,7 @@ func NewClient(connection kafka.Connection, options ...kgo.Opt) (*kgo.Client, er
 // ReadTopic reads the topic from offset 0 to the high watermarks found now, ordered by partition and offset.
 func ReadTopic(ctx context.Context, connection kafka.Connection, topic string) ([]*kgo.Record, error) {
 	var records []*kgo.Record
-	err := lab.ScanTopic(ctx, Options(connection), topic, func(r *kgo.Record) { records = append(records, r) })
+	err := recording.ScanTopic(ctx, Options(connection), topic, func(r *kgo.Record) { records = append(records, r) })
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -68,7 +68,7 @@ func (b *stage) quiet(ctx context.Context, first, events int, perSecond float64)
 	f.used(used)
 	t := newTally(b.load, settleEvents+events)
 	var m measure.Meter
-	err = lab.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("latency"), func(r *kgo.Record) {
+	err = recording.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("latency"), func(r *kgo.Record) {
 		t.add(r)
 		if n, ok := number(broker.Header(r, event.IDKey)); ok && n >= first+settleEvents {
 			m.Add(r.Timestamp)

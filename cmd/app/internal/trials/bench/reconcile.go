@@ -14,7 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/internal/tools/child"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -84,7 +84,7 @@ func Reconcile(ctx context.Context, config Config) (r Reconciliation, err error)
 			return err
 		}
 		t := newTally(b.load, b.Events+w.total())
-		err = lab.ScanTopic(ctx, broker.Options(b.Brokers), topic, func(record *kgo.Record) { t.add(record) })
+		err = recording.ScanTopic(ctx, broker.Options(b.Brokers), topic, func(record *kgo.Record) { t.add(record) })
 		r.counted(t)
 		return err
 	})

@@ -11,8 +11,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/lab"
 )
 
 // patience is the longest wait without progress.
@@ -49,7 +49,7 @@ func (b *stage) drain(ctx context.Context) (Figures, error) {
 	f.used(used)
 	var m measure.Meter
 	t := newTally(b.load, b.Events)
-	err = lab.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("relay"), func(r *kgo.Record) {
+	err = recording.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("relay"), func(r *kgo.Record) {
 		m.Add(r.Timestamp)
 		t.add(r)
 	})

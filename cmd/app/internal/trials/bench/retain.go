@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 )
 
 // Cleaners is the number of cleaner processes. Only one of them has the lease at a time.
@@ -72,7 +72,7 @@ func Retain(ctx context.Context, config Config) (r Retained, err error) {
 			return fmt.Errorf("deadlocks: %w", err)
 		}
 		t := newTally(b.load, next)
-		err = lab.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("retention"), func(record *kgo.Record) { t.add(record) })
+		err = recording.ScanTopic(ctx, broker.Options(b.Brokers), b.topic("retention"), func(record *kgo.Record) { t.add(record) })
 		r.counted(t)
 		return err
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 )
 
 const (
@@ -93,7 +93,7 @@ func (b *stage) keepUp(ctx context.Context, w *writing) (f Figures, backlog Back
 	f.used(used)
 	var m measure.Meter
 	t := newTally(b.load, w.total())
-	err = lab.ScanTopic(ctx, broker.Options(b.Brokers), w.topic, func(r *kgo.Record) {
+	err = recording.ScanTopic(ctx, broker.Options(b.Brokers), w.topic, func(r *kgo.Record) {
 		t.add(r)
 		if n, ok := number(broker.Header(r, event.IDKey)); ok && n != nthOf(0, 0) {
 			m.Add(r.Timestamp)

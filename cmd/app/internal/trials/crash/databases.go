@@ -11,6 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/lab"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -94,7 +95,7 @@ func (s *stage) backUp(ctx context.Context) (restore string, err error) {
 // one without a pipeline, which takes them.
 func twoDatabases(ctx context.Context, t *turn) error {
 	other := t.name + otherSuffix
-	journal, err := lab.NewJournal(lab.JournalConfig{Schema: other + journalSuffix})
+	journal, err := recording.NewJournal(recording.JournalConfig{Schema: other + journalSuffix})
 	if err != nil {
 		return err
 	}

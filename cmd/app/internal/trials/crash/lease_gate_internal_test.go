@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/lab"
 )
@@ -37,7 +38,7 @@ func TestALeaseThatRunsOutExplainsADuplicate(t *testing.T) {
 
 	h, err := s.history(t.Context())
 	require.NoError(t, err)
-	require.Positive(t, lab.Count(h).WireDuplicates)
+	require.Positive(t, recording.Count(h).WireDuplicates)
 	require.Empty(t, lab.Judge(h))
 	var result Result
 	require.NoError(t, s.reportLeases(t.Context(), &result))

@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 	"github.com/millrace-go/millrace/middleware"
@@ -60,7 +61,7 @@ func (w *worker) write(ctx context.Context) error {
 // transact applies operations in one transaction and reports the outcome to the parent. It reports nothing if there are several
 // operations and one of them was applied before.
 func (w *worker) transact(
-	ctx context.Context, journal *lab.Journal, publisher *outbox.ContextPublisher, operations []int,
+	ctx context.Context, journal *recording.Journal, publisher *outbox.ContextPublisher, operations []int,
 ) (outcome lab.Outcome, err error) {
 	once := outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}
 	err = once.IndependentTx(ctx, w.db, func(ctx context.Context, tx *sql.Tx) error { return w.change(ctx, tx, journal, publisher, operations) })
@@ -80,7 +81,7 @@ func (w *worker) transact(
 	return outcome, err
 }
 
-func (w *worker) change(ctx context.Context, tx *sql.Tx, journal *lab.Journal, publisher *outbox.ContextPublisher, operations []int) error {
+func (w *worker) change(ctx context.Context, tx *sql.Tx, journal *recording.Journal, publisher *outbox.ContextPublisher, operations []int) error {
 	for _, operation := range operations {
 		if err := journal.Change(ctx, tx, fmt.Sprint(operation), committedOf(operation, w.Topic, w.padded())); err != nil {
 			return err
@@ -256,7 +257,7 @@ func (w *worker) outermost(h message.HandlerFunc) message.HandlerFunc {
 // consumer is the handler.
 type consumer struct {
 	*worker
-	journal *lab.Journal
+	journal *recording.Journal
 }
 
 func (c *consumer) handle(ctx context.Context, tx *sql.Tx, msg *message.Message) error {

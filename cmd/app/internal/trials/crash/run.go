@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -261,7 +262,7 @@ func (s *stage) consumers() []lab.Consumer {
 
 // history is everything that is to be judged.
 func (s *stage) history(ctx context.Context) (lab.History, error) {
-	h, err := lab.Gather(ctx, s.db, s.journal, lab.GatherConfig{
+	h, err := recording.Gather(ctx, s.db, s.journal, recording.GatherConfig{
 		Schema: s.name, Kafka: s.kafka(), OnPostgres: s.onPostgres, Topics: []string{s.name}, Consumers: s.consumers(),
 	})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/lab"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -86,7 +86,7 @@ func (s *stage) drained(ctx context.Context) (bool, error) {
 	if s.onPostgres {
 		return s.is(0, unreadSQL, s.name)(ctx)
 	}
-	offsets, err := lab.ReadOffsets(ctx, s.kafka(), s.consumers())
+	offsets, err := recording.ReadOffsets(ctx, s.kafka(), s.consumers())
 	if err != nil {
 		return false, ctx.Err() // The coordinator may be moving. Gather reports a lasting error.
 	}

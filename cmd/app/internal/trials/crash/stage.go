@@ -18,6 +18,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 	"github.com/millrace-go/millrace/migrations"
@@ -54,7 +55,7 @@ type stage struct {
 
 	name    string // of schema, topic and group
 	schema  string // quoted
-	journal *lab.Journal
+	journal *recording.Journal
 
 	shards    int
 	batch     int
@@ -77,7 +78,7 @@ type stage struct {
 }
 
 func newStage(c Config, name string) (*stage, error) {
-	journal, err := lab.NewJournal(lab.JournalConfig{Schema: name + journalSuffix})
+	journal, err := recording.NewJournal(recording.JournalConfig{Schema: name + journalSuffix})
 	return &stage{
 		db: c.DB, dsn: c.DatabaseURL, brokers: c.Brokers, log: c.WorkerLog, journal: journal, name: name, schema: pq.QuoteIdentifier(name),
 		onPostgres: c.OnPostgres, shards: cmp.Or(c.Shards, DefaultShards),

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
 )
@@ -79,8 +80,8 @@ func (w *worker) work(ctx context.Context) error {
 	}[w.Role](ctx)
 }
 
-func (w *worker) journal() (*lab.Journal, error) {
-	return lab.NewJournal(lab.JournalConfig{Schema: w.Schema + journalSuffix})
+func (w *worker) journal() (*recording.Journal, error) {
+	return recording.NewJournal(recording.JournalConfig{Schema: w.Schema + journalSuffix})
 }
 
 // say sends a message to the parent.

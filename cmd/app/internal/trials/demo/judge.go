@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -35,7 +36,7 @@ type Verdict struct {
 // Judge checks the evidence and counts events and violations.
 func Judge(e Evidence) Verdict {
 	h := e.history()
-	counts := lab.Count(h)
+	counts := recording.Count(h)
 	v := Verdict{
 		EventsCommitted: counts.Committed, Published: counts.Published, WireDuplicates: counts.WireDuplicates,
 		Effects: counts.Effects + counts.Repeated, DuplicatesAbsorbed: counts.Absorbed,
@@ -91,7 +92,7 @@ func gather(ctx context.Context, db *sql.DB, w wire, topics Topics, committed []
 			return Evidence{}, err
 		}
 		for _, r := range records {
-			e.Records = append(e.Records, lab.RecordOf(r))
+			e.Records = append(e.Records, recording.RecordOf(r))
 		}
 	}
 	letters, err := w.read(ctx, topics.deadLetters())

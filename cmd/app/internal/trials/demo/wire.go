@@ -12,8 +12,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/lab"
 )
 
 // wire is the demo's own access to the broker, beside the relays and consumers.
@@ -46,7 +46,7 @@ func (w kafkaWire) count(ctx context.Context, topic string) (n int64, err error)
 		return 0, err
 	}
 	defer client.Close()
-	ends, err := lab.HighWatermarks(ctx, client, topic)
+	ends, err := recording.HighWatermarks(ctx, client, topic)
 	for _, end := range ends {
 		n += end
 	}

@@ -1,4 +1,4 @@
-package lab
+package recording
 
 import (
 	"cmp"
@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/lab"
 )
 
 var (
@@ -100,8 +102,8 @@ func (j *Journal) Watch(ctx context.Context, db *sql.DB, schema string) error {
 
 // Note records an attempt of an operation, or updates the outcome of a recorded attempt. It uses its own transaction, so the row
 // stays when the operation rolls back.
-func (j *Journal) Note(ctx context.Context, db *sql.DB, o Operation) error {
-	o.Outcome = cmp.Or(o.Outcome, Unknown)
+func (j *Journal) Note(ctx context.Context, db *sql.DB, o lab.Operation) error {
+	o.Outcome = cmp.Or(o.Outcome, lab.Unknown)
 	return wrap("note operation", exec(ctx, db, j.sql(noteSQL),
 		o.ID, o.Attempt, o.Aggregate.Type, o.Aggregate.ID, o.Version, pq.Array(o.EventIDs), string(o.Outcome)))
 }
@@ -110,7 +112,7 @@ func (j *Journal) Note(ctx context.Context, db *sql.DB, o Operation) error {
 // a unique violation, which aborts the transaction.
 //
 // With an empty operationID, Change accepts repetitions. Use this for events of handlers, so that Judge sees a repetition.
-func (j *Journal) Change(ctx context.Context, tx *sql.Tx, operationID string, events ...Committed) error {
+func (j *Journal) Change(ctx context.Context, tx *sql.Tx, operationID string, events ...lab.Committed) error {
 	if operationID != "" {
 		if err := exec(ctx, tx, j.sql(changeSQL), operationID); err != nil {
 			return wrap("change", err)
@@ -127,16 +129,19 @@ func (j *Journal) Change(ctx context.Context, tx *sql.Tx, operationID string, ev
 }
 
 // Apply records a handler's effect in your transaction and adds amount to the aggregate's balance.
-func (j *Journal) Apply(ctx context.Context, tx *sql.Tx, e Effect, amount int64) error {
+func (j *Journal) Apply(ctx context.Context, tx *sql.Tx, e lab.Effect, amount int64) error {
 	return wrap("apply", exec(ctx, tx, j.sql(applySQL), e.Consumer, e.EventID, e.Aggregate.Type, e.Aggregate.ID, e.Version, amount))
 }
 
 // Fault records a fault. A zero From means the current time.
-func (j *Journal) Fault(ctx context.Context, db *sql.DB, f Fault) error {
+func (j *Journal) Fault(ctx context.Context, db *sql.DB, f lab.Fault) error {
 	if f.From.IsZero() {
 		f.From = time.Now()
 	}
-	return wrap("note fault", exec(ctx, db, j.sql(faultSQL), f.From, f.end(), f.What))
+	if f.Until.Before(f.From) {
+		f.Until = f.From
+	}
+	return wrap("note fault", exec(ctx, db, j.sql(faultSQL), f.From, f.Until, f.What))
 }
 
 func (j *Journal) sql(raw string) string {
@@ -173,18 +178,18 @@ func validateSchema(field, schema string) error {
 var eventsSQL string
 
 // History reads the whole journal from one snapshot.
-func (j *Journal) History(ctx context.Context, db *sql.DB) (h History, err error) {
+func (j *Journal) History(ctx context.Context, db *sql.DB) (h lab.History, err error) {
 	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 	if err != nil {
-		return History{}, wrap("read journal", err)
+		return lab.History{}, wrap("read journal", err)
 	}
 	defer func() { err = errors.Join(err, wrap("read journal", tx.Rollback())) }()
 
 	err = errors.Join(
-		read(ctx, tx, &h.Operations, j.sql(operationsSQL), func(rows *sql.Rows, o *Operation) error {
+		read(ctx, tx, &h.Operations, j.sql(operationsSQL), func(rows *sql.Rows, o *lab.Operation) error {
 			return rows.Scan(&o.ID, &o.Attempt, &o.Aggregate.Type, &o.Aggregate.ID, &o.Version, pq.Array(&o.EventIDs), &o.Outcome)
 		}),
-		read(ctx, tx, &h.Committed, j.sql(eventsSQL), func(rows *sql.Rows, c *Committed) error {
+		read(ctx, tx, &h.Committed, j.sql(eventsSQL), func(rows *sql.Rows, c *lab.Committed) error {
 			var hash []byte
 			var at sql.NullTime
 			err := rows.Scan(&c.EventID, &c.OperationID, &c.Topic, &c.EventType, &c.Aggregate.Type, &c.Aggregate.ID, &c.Version, &hash, &c.Amount, &at)
@@ -192,16 +197,16 @@ func (j *Journal) History(ctx context.Context, db *sql.DB) (h History, err error
 			c.DeliverAt = at.Time
 			return err
 		}),
-		read(ctx, tx, &h.Effects, j.sql(effectsSQL), func(rows *sql.Rows, e *Effect) error {
+		read(ctx, tx, &h.Effects, j.sql(effectsSQL), func(rows *sql.Rows, e *lab.Effect) error {
 			return rows.Scan(&e.Consumer, &e.EventID, &e.Aggregate.Type, &e.Aggregate.ID, &e.Version)
 		}),
-		read(ctx, tx, &h.Balances, j.sql(balancesSQL), func(rows *sql.Rows, b *Balance) error {
+		read(ctx, tx, &h.Balances, j.sql(balancesSQL), func(rows *sql.Rows, b *lab.Balance) error {
 			return rows.Scan(&b.Consumer, &b.Aggregate.Type, &b.Aggregate.ID, &b.Amount)
 		}),
-		read(ctx, tx, &h.Faults, j.sql(faultsSQL), func(rows *sql.Rows, f *Fault) error {
+		read(ctx, tx, &h.Faults, j.sql(faultsSQL), func(rows *sql.Rows, f *lab.Fault) error {
 			return rows.Scan(&f.From, &f.Until, &f.What)
 		}),
-		read(ctx, tx, &h.Settlements, j.sql(settlementsSQL), func(rows *sql.Rows, s *Settlement) error {
+		read(ctx, tx, &h.Settlements, j.sql(settlementsSQL), func(rows *sql.Rows, s *lab.Settlement) error {
 			return rows.Scan(&s.Shard, &s.Token, &s.ClaimVersion, &s.Claim, &s.What)
 		}),
 	)

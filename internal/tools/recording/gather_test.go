@@ -1,4 +1,4 @@
-package lab_test
+package recording_test
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/lab"
@@ -27,9 +28,9 @@ import (
 type bench struct {
 	t       *testing.T
 	db      *sql.DB
-	journal *lab.Journal
+	journal *recording.Journal
 	outbox  *outbox.ContextPublisher
-	config  lab.GatherConfig
+	config  recording.GatherConfig
 	topic   string
 	stock   string
 }
@@ -38,14 +39,14 @@ func newBench(t *testing.T) *bench {
 	t.Helper()
 	b := &bench{t: t, db: testkit.Migrated(t), topic: testkit.Topic(t, 3), stock: testkit.Group(t)}
 	var err error
-	b.journal, err = lab.NewJournal(lab.JournalConfig{})
+	b.journal, err = recording.NewJournal(recording.JournalConfig{})
 	require.NoError(t, err)
 	require.NoError(t, b.journal.Create(t.Context(), b.db))
 	require.NoError(t, b.journal.Create(t.Context(), b.db), "again")
-	require.NoError(t, b.journal.Watch(t.Context(), b.db, lab.DefaultSchema))
+	require.NoError(t, b.journal.Watch(t.Context(), b.db, recording.DefaultSchema))
 	b.outbox, err = outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
-	b.config = lab.GatherConfig{
+	b.config = recording.GatherConfig{
 		Kafka: []kgo.Opt{kgo.SeedBrokers(testkit.Kafka(t)...), kgo.DisableClientMetrics()}, Topics: []string{b.topic},
 		Consumers: []lab.Consumer{{Name: b.stock, Topics: []string{b.topic}}},
 	}
@@ -121,7 +122,7 @@ func (b *bench) consume(poison string) {
 	ended := make(chan error, 1)
 	go func() { ended <- p.Run(context.Background()) }()
 	require.Eventually(b.t, func() bool {
-		offsets, err := lab.ReadOffsets(context.Background(), b.config.Kafka, b.config.Consumers)
+		offsets, err := recording.ReadOffsets(context.Background(), b.config.Kafka, b.config.Consumers)
 		if err != nil {
 			return false
 		}
@@ -140,7 +141,7 @@ func (b *bench) judge() (lab.History, []lab.Violation) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	h, err := lab.Gather(ctx, b.db, b.journal, b.config)
+	h, err := recording.Gather(ctx, b.db, b.journal, b.config)
 	require.NoError(b.t, err)
 	return h, lab.Judge(h)
 }
@@ -232,10 +233,22 @@ func TestATakeoverIsAFault(t *testing.T) {
 }
 
 func TestBadSettingsAreNamed(t *testing.T) {
-	_, err := lab.NewJournal(lab.JournalConfig{Schema: `x"; drop table y`})
+	_, err := recording.NewJournal(recording.JournalConfig{Schema: `x"; drop table y`})
 	require.ErrorContains(t, err, "Schema")
-	err = lab.GatherConfig{Schema: "No"}.Validate()
+	err = recording.GatherConfig{Schema: "No"}.Validate()
 	for _, field := range []string{"Schema", "Kafka", "Topics"} {
 		require.ErrorContains(t, err, field)
 	}
+}
+
+func order(n int) lab.Aggregate { return lab.Aggregate{Type: "order", ID: fmt.Sprint(n)} }
+
+func id(n, version int) string { return fmt.Sprintf("order-%d-v%d", n, version) }
+
+func kinds(violations []lab.Violation) []lab.Kind {
+	all := []lab.Kind{}
+	for _, v := range violations {
+		all = append(all, v.Kind)
+	}
+	return all
 }

@@ -1,4 +1,4 @@
-package lab
+package recording
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	_ "embed"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/lab"
 )
 
 var (
@@ -16,12 +18,12 @@ var (
 )
 
 // readOffsets asks the broker. On PostgreSQL, a cursor is the offset of partition 0.
-func (c GatherConfig) readOffsets(ctx context.Context, db *sql.DB) (all []GroupOffset, err error) {
+func (c GatherConfig) readOffsets(ctx context.Context, db *sql.DB) (all []lab.GroupOffset, err error) {
 	if !c.OnPostgres {
 		return ReadOffsets(ctx, c.Kafka, c.Consumers)
 	}
 	for _, consumer := range c.Consumers {
-		err := read(ctx, db, &all, c.load(logCursorsSQL), func(rows *sql.Rows, o *GroupOffset) error {
+		err := read(ctx, db, &all, c.load(logCursorsSQL), func(rows *sql.Rows, o *lab.GroupOffset) error {
 			o.Consumer = consumer.Name
 			return rows.Scan(&o.Topic, &o.Committed, &o.End)
 		}, consumer.Name, pq.Array(consumer.Topics))
@@ -32,16 +34,16 @@ func (c GatherConfig) readOffsets(ctx context.Context, db *sql.DB) (all []GroupO
 	return all, nil
 }
 
-func (c GatherConfig) readRecords(ctx context.Context, db *sql.DB) (all []Record, err error) {
+func (c GatherConfig) readRecords(ctx context.Context, db *sql.DB) (all []lab.Record, err error) {
 	if !c.OnPostgres {
 		return ReadTopics(ctx, c.Kafka, c.Topics...)
 	}
-	err = read(ctx, db, &all, c.load(logRecordsSQL), func(rows *sql.Rows, r *Record) error {
+	err = read(ctx, db, &all, c.load(logRecordsSQL), func(rows *sql.Rows, r *lab.Record) error {
 		var payload []byte
 		var kept bool
 		err := rows.Scan(&r.Topic, &r.Offset, &r.EventID, &r.Time, &r.Aggregate.Type, &r.Aggregate.ID, &r.Version, &r.EventType, &r.Key, &payload, &r.Scheduled, &kept)
 		if kept {
-			r.PayloadHash = HashOf(payload)
+			r.PayloadHash = lab.HashOf(payload)
 		}
 		return err
 	}, pq.Array(c.Topics))

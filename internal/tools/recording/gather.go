@@ -1,4 +1,4 @@
-package lab
+package recording
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/lab"
 )
 
 var (
@@ -37,23 +38,23 @@ const outboxSQL = `select event_id from {{schema}}.outbox where topic = any($1::
 //
 // Millrace's tables are not trusted as evidence. They supply only the claims to check: the outbox rows, receipts, quarantined events,
 // dead letters and unfinished work.
-func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConfig) (History, error) {
+func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConfig) (lab.History, error) {
 	if err := config.Validate(); err != nil {
-		return History{}, wrap("gather", err)
+		return lab.History{}, wrap("gather", err)
 	}
 	config.setDefaults()
 
-	var claimed History
+	var claimed lab.History
 	offsets, err := config.readOffsets(ctx, db)
 	if err == nil {
-		err = wrap("read tables", claimed.readTables(ctx, db, config))
+		err = wrap("read tables", readTables(ctx, db, &claimed, config))
 	}
-	var records []Record
+	var records []lab.Record
 	if err == nil {
 		records, err = config.readRecords(ctx, db)
 	}
 	if err != nil {
-		return History{}, err
+		return lab.History{}, err
 	}
 	h, err := journal.History(ctx, db)
 	h.Outbox, h.Receipts, h.Quarantined, h.DeadLetters = claimed.Outbox, claimed.Receipts, claimed.Quarantined, claimed.DeadLetters
@@ -61,19 +62,19 @@ func Gather(ctx context.Context, db *sql.DB, journal *Journal, config GatherConf
 	return h, err
 }
 
-func (h *History) readTables(ctx context.Context, db *sql.DB, config GatherConfig) error {
+func readTables(ctx context.Context, db *sql.DB, h *lab.History, config GatherConfig) error {
 	load := config.load
 	topics, consumers := pq.Array(config.Topics), pq.Array(config.groups())
 	return errors.Join(
 		read(ctx, db, &h.Outbox, load(outboxSQL), func(rows *sql.Rows, id *string) error { return rows.Scan(id) }, topics),
-		read(ctx, db, &h.Receipts, load(receiptsSQL), func(rows *sql.Rows, r *Receipt) error { return rows.Scan(&r.EventID) }, topics),
-		read(ctx, db, &h.Quarantined, load(quarantinedSQL), func(rows *sql.Rows, q *Quarantined) error {
+		read(ctx, db, &h.Receipts, load(receiptsSQL), func(rows *sql.Rows, r *lab.Receipt) error { return rows.Scan(&r.EventID) }, topics),
+		read(ctx, db, &h.Quarantined, load(quarantinedSQL), func(rows *sql.Rows, q *lab.Quarantined) error {
 			return rows.Scan(&q.EventID)
 		}, topics),
-		read(ctx, db, &h.DeadLetters, load(deadSQL), func(rows *sql.Rows, d *DeadLetter) error {
+		read(ctx, db, &h.DeadLetters, load(deadSQL), func(rows *sql.Rows, d *lab.DeadLetter) error {
 			return rows.Scan(&d.Consumer, &d.EventID, &d.Replayed)
 		}, consumers),
-		read(ctx, db, &h.Unfinished, load(unfinishedSQL), func(rows *sql.Rows, u *Unfinished) error {
+		read(ctx, db, &h.Unfinished, load(unfinishedSQL), func(rows *sql.Rows, u *lab.Unfinished) error {
 			return rows.Scan(&u.Subject, &u.Detail, &u.Consumer, &u.EventID)
 		}, topics, consumers),
 	)
@@ -93,7 +94,7 @@ type GatherConfig struct {
 	// Topics lists the topics to read and judge. It is required.
 	Topics []string
 	// Consumers lists the consumers and their topics. Default: none.
-	Consumers []Consumer
+	Consumers []lab.Consumer
 }
 
 func (c *GatherConfig) setDefaults() {
@@ -126,14 +127,14 @@ func (c GatherConfig) groups() []string {
 }
 
 // ReadOffsets returns each consumer's committed offset for each partition of its topics.
-func ReadOffsets(ctx context.Context, options []kgo.Opt, consumers []Consumer) ([]GroupOffset, error) {
+func ReadOffsets(ctx context.Context, options []kgo.Opt, consumers []lab.Consumer) ([]lab.GroupOffset, error) {
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return nil, wrap("read offsets", err)
 	}
 	defer client.Close()
 	admin := kadm.NewClient(client)
-	var all []GroupOffset
+	var all []lab.GroupOffset
 	for _, c := range consumers {
 		fetched, err := admin.FetchOffsetsForTopics(ctx, c.Name, c.Topics...)
 		if err == nil {
@@ -148,7 +149,7 @@ func ReadOffsets(ctx context.Context, options []kgo.Opt, consumers []Consumer) (
 				return nil, err
 			}
 			for partition, end := range ends {
-				o := GroupOffset{Consumer: c.Name, Topic: topic, Partition: partition, Committed: -1, End: end}
+				o := lab.GroupOffset{Consumer: c.Name, Topic: topic, Partition: partition, Committed: -1, End: end}
 				if committed, there := fetched.Lookup(topic, partition); there {
 					o.Committed = committed.At
 				}
@@ -161,15 +162,15 @@ func ReadOffsets(ctx context.Context, options []kgo.Opt, consumers []Consumer) (
 
 // ReadTopics reads topics from their first record to their current high watermarks, without a consumer group. The records of a
 // topic are sorted by partition and offset. options configures the Kafka client.
-func ReadTopics(ctx context.Context, options []kgo.Opt, topics ...string) ([]Record, error) {
-	var all []Record
+func ReadTopics(ctx context.Context, options []kgo.Opt, topics ...string) ([]lab.Record, error) {
+	var all []lab.Record
 	for _, topic := range topics {
 		first := len(all)
 		err := ScanTopic(ctx, options, topic, func(r *kgo.Record) { all = append(all, RecordOf(r)) })
 		if err != nil {
 			return nil, err
 		}
-		slices.SortFunc(all[first:], func(a, b Record) int {
+		slices.SortFunc(all[first:], func(a, b lab.Record) int {
 			return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 		})
 	}
@@ -177,16 +178,16 @@ func ReadTopics(ctx context.Context, options []kgo.Opt, topics ...string) ([]Rec
 }
 
 // RecordOf converts a Kafka record for Judge. If the aggregate version is not a number, it becomes 0, which counts as out of order.
-func RecordOf(r *kgo.Record) Record {
+func RecordOf(r *kgo.Record) lab.Record {
 	headers := make(map[string]string, len(r.Headers))
 	for _, h := range r.Headers {
 		headers[h.Key] = string(h.Value) // the last one counts
 	}
 	version, _ := strconv.ParseInt(headers[event.AggregateVersionKey], 10, 64)
-	return Record{
+	return lab.Record{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, EventID: headers[event.IDKey],
-		Aggregate: Aggregate{Type: headers[event.AggregateTypeKey], ID: headers[event.AggregateIDKey]}, Version: version,
-		EventType: headers[event.TypeKey], Key: string(r.Key), PayloadHash: HashOf(r.Value),
+		Aggregate: lab.Aggregate{Type: headers[event.AggregateTypeKey], ID: headers[event.AggregateIDKey]}, Version: version,
+		EventType: headers[event.TypeKey], Key: string(r.Key), PayloadHash: lab.HashOf(r.Value),
 		Scheduled: headers[event.DeliverAtKey] != "", Time: r.Timestamp,
 	}
 }
