@@ -10,7 +10,7 @@
 // take turns. The figures are counted from the topics.
 //
 // With the argument "queues", it compares Millrace on PostgreSQL alone with watermill-sql and River, from the writer to the
-// handler. That needs Linux. docs/reference/figures.md has the method.
+// handler. That needs Linux. README.md in this folder has the method.
 //
 //	go run . queues
 //	go run . queues --backlog-only --events 3000 --payload-bytes 20000
