@@ -1,5 +1,5 @@
 // Command declared is a new service, which declares its event and needs no router. It writes one event and handles it, and runs
-// until you press Ctrl-C. Run it under "millrace dev", or run "millrace migrate up" first.
+// until you press Ctrl-C. Run it under "millrace dev", or create the topics deposits and deposits.dlq first.
 package main
 
 import (
@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/pipeline"
@@ -23,7 +22,7 @@ type deposit struct {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, Migrate: true}
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
 	check(err)
 	_, err = p.DB().ExecContext(ctx, "create table if not exists entry (account text, cents int)")

@@ -5,12 +5,10 @@ package main
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"log"
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -20,36 +18,24 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
+const tables = "create table if not exists orders (id text); create table if not exists invoice (order_id text)"
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx); err != nil {
-		log.Fatal(err)
-	}
-}
-
-func run(ctx context.Context) error {
-	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, CloseTimeout: 5 * time.Second}
+	config := pipeline.Config{Brokers: []string{os.Getenv("KAFKA_BROKER")}, Migrate: true}
 	p, err := pipeline.Open(ctx, os.Getenv("DATABASE_URL"), config, nil)
-	if err != nil {
-		return err
-	}
-	const tables = "create table if not exists orders (id text); create table if not exists invoice (order_id text)"
-	if _, err := p.DB().ExecContext(ctx, tables); err != nil {
-		return errors.Join(err, p.Close())
-	}
-	if err := place(ctx, p, "4711"); err != nil {
-		return errors.Join(err, p.Close())
-	}
+	check(err)
+	_, err = p.DB().ExecContext(ctx, tables)
+	check(err)
+	check(place(ctx, p, "4711"))
 
 	subscriber, err := p.Subscriber("orders.billing") // the name of the consumer and its Kafka group
-	if err != nil {
-		return errors.Join(err, p.Close())
-	}
+	check(err)
 	router := message.NewDefaultRouter(watermill.NewSlogLogger(nil))
 	router.AddMiddleware(p.Middleware) // gives each handler a transaction, and retries failures for a day
 	router.AddConsumerHandler("bill", "orders", subscriber, bill)
-	return p.Serve(ctx, router.Run) // runs your router and the pipeline until ctx ends
+	check(p.Serve(ctx, router.Run)) // runs your router and the pipeline until ctx ends
 }
 
 // place stores an order and its event in the transaction that JoinTx begins. Both commit, or neither does.
@@ -73,4 +59,10 @@ func bill(msg *message.Message) error {
 	log.Printf("billing order %s", msg.Payload)
 	_, err := tx.ExecContext(msg.Context(), "insert into invoice values ($1)", string(msg.Payload))
 	return err
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
 }

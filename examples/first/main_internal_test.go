@@ -15,7 +15,7 @@ import (
 )
 
 func TestTheFirstProgramBillsItsOrder(t *testing.T) {
-	db, dsn := testkit.MigratedDatabase(t)
+	db, dsn := testkit.Database(t) // empty, because the program migrates
 	t.Setenv("DATABASE_URL", dsn)
 	t.Setenv("KAFKA_BROKER", testkit.Kafka(t)[0])
 	t.Setenv("MILLRACE_DEVELOP", "1")
