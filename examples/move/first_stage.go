@@ -11,15 +11,12 @@ import (
 
 // OpenOnKafka opens the pipeline of a service that comes from watermill-kafka.
 func OpenOnKafka(ctx context.Context, databaseURL string, brokers []string, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
-	config := pipeline.Config{Brokers: brokers}
-	config.CloseTimeout = 5 * time.Second // a stop then fits into Kubernetes' 30 s
-	return pipeline.Open(ctx, databaseURL, config, logger)
+	return pipeline.Open(ctx, databaseURL, pipeline.Config{Brokers: brokers}, logger)
 }
 
 // OpenOnPostgres opens the pipeline of a service that comes from watermill-sql.
 func OpenOnPostgres(ctx context.Context, databaseURL string, logger watermill.LoggerAdapter) (*pipeline.Pipeline, error) {
 	config := pipeline.Config{Broker: pipeline.Postgres}
 	config.HandlerTimeout = 30 * time.Second // replaces your subscriber's AckDeadline
-	config.CloseTimeout = 5 * time.Second    // a stop then fits into Kubernetes' 30 s
 	return pipeline.Open(ctx, databaseURL, config, logger)
 }

@@ -26,7 +26,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/examples/guides"
-	"github.com/millrace-go/millrace/examples/move"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -38,12 +37,11 @@ func TestAServiceThatFollowsTheGuideHasTheTablesOfOneThatNeverMoved(t *testing.T
 	command := filepath.Join(t.TempDir(), "millrace")
 	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "github.com/millrace-go/millrace/cmd/app").CombinedOutput()
 	require.NoError(t, err, "%s", output)
-	pages := map[string]string{"watermill-kafka": "move-from-kafka.md", "watermill-sql": "move-from-sql.md"}
 
 	for name, from := range map[string]func(*testing.T) *site{"watermill-kafka": fromKafka, "watermill-sql": fromSQL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			guide, err := os.ReadFile("../../docs/guides/" + pages[name])
+			guide, err := os.ReadFile("../../docs/guides/move-from-watermill.md")
 			require.NoError(t, err)
 			migrate := regexp.MustCompile(`(?m)^millrace (migrate up[^#\n]*)`).FindStringSubmatch(string(guide))
 			require.NotNil(t, migrate, "the guide does not create the tables")
@@ -88,7 +86,8 @@ func TestTheGuidesStopEndsWhileARetryWaitsAndTheBrokerHangs(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	broker := testkit.StartKafka(t)
 	testkit.MakeTopic(t, broker.Brokers(), "orders", 1)
-	p, err := move.OpenOnKafka(t.Context(), dsn, broker.Brokers(), watermill.NopLogger{})
+	config := pipeline.Config{Brokers: broker.Brokers(), CloseTimeout: 5 * time.Second} // as in docs/production/service.md#stop
+	p, err := pipeline.Open(t.Context(), dsn, config, watermill.NopLogger{})
 	require.NoError(t, err)
 	publisher, subscriber, err := guides.FirstStage(p)
 	require.NoError(t, err)
