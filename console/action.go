@@ -10,8 +10,10 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -37,8 +39,8 @@ func (c *console) actions() map[string]action {
 			"The job ends, and cannot be continued. Events that it has passed on still take effect.", "jobs", c.halt((*job.Control).Cancel, "cancel")},
 		"consumer-pause": {"Pause a consumer", "Pause",
 			"All its processes wait until you resume, and its events wait in the topic. Only a replay that you begin or continue meanwhile runs.",
-			"consumers", c.pauseConsumer((*inbox.Store).Pause, "pause")},
-		"consumer-resume": {"Resume a consumer", "Resume", "The waiting events are handled in order.", "consumers", c.pauseConsumer((*inbox.Store).Resume, "resume")},
+			"consumers", c.pauseConsumer((*inboxops.Store).Pause, "pause")},
+		"consumer-resume": {"Resume a consumer", "Resume", "The waiting events are handled in order.", "consumers", c.pauseConsumer((*inboxops.Store).Resume, "resume")},
 		"dlq-correct": {"Correct an event", "Publish the correction",
 			"The correction replaces the failed event, so you need no replay. A consumer that has handled the original skips it.", "failures", c.correct},
 		"dlq-discard":   {"Discard failed events", "Discard", "The consumer never handles these events. You cannot undo this.", "failures", c.discard},
@@ -72,7 +74,7 @@ type change struct {
 	Rows               []previewRow
 	Errors             errorList
 	Check              string // a link to a preview that also looks for newer versions
-	Diff               *inbox.PayloadDiff
+	Diff               *inboxops.PayloadDiff
 	Warnings           []string
 	Override           string // a link that ignores the limits of a replay
 	Command            string
@@ -191,7 +193,7 @@ func (ch *change) answered() bool { return len(ch.page.posted) > 0 }
 // command sets the command that does the same. The flags are pairs of name and value, and empty values are left out.
 func (ch *change) command(name string, args []string, flags ...string) {
 	words := []string{"millrace", name}
-	if ch.schema != inbox.DefaultSchema {
+	if ch.schema != postgres.DefaultSchema {
 		flags = append(flags, "schema", ch.schema)
 	}
 	for pair := range slices.Chunk(append(flags, "reason", "REASON"), 2) {

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -31,7 +32,7 @@ const driveTime = 3 * time.Second
 const quickCheck = 10_000
 
 // selection returns the named or ticked events, or else all events that match the filters.
-func (ch *change) selection() (s inbox.Selection, err error) {
+func (ch *change) selection() (s inboxops.Selection, err error) {
 	switch query := ch.page.Query; {
 	case query.Has("event"):
 		s.Events = []inbox.Ref{{Consumer: query.Get("consumer"), EventID: query.Get("event")}}
@@ -50,7 +51,7 @@ func (ch *change) selection() (s inbox.Selection, err error) {
 func (ch *change) retries() bool { return ch.page.Name == "dlq-retry" }
 
 // describe sets the summary and the command for a selection.
-func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
+func (ch *change) describe(command string, s inboxops.Selection, flags ...string) {
 	ch.Summary = prose.Count(ch.Count, "event")
 	if s.Events != nil {
 		consumer, ids := s.Events[0].Consumer, []string(nil)
@@ -67,7 +68,7 @@ func (ch *change) describe(command string, s inbox.Selection, flags ...string) {
 	if ch.retries() { // its command has no --state
 		f.State = ""
 	}
-	if f == (inbox.Filter{State: f.State}) { // the command refuses to run without a filter
+	if f == (inboxops.Filter{State: f.State}) { // the command refuses to run without a filter
 		flags = append(flags, "since", "1970-01-01")
 	}
 	ch.command(command, nil, append(flags, "consumer", f.Consumer, "topic", f.Topic, "group", f.Fingerprint, "class", f.ErrorClass,
@@ -81,7 +82,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 	if err != nil {
 		return err
 	}
-	request := inbox.ReplayRequest{Selection: selection, DedupWindow: c.config.Retention.Window().Dedup, MaxReplays: c.config.MaxReplays, Expect: ch.expect}
+	request := inboxops.ReplayRequest{Selection: selection, DedupWindow: c.config.Retention.Window().Dedup, MaxReplays: c.config.MaxReplays, Expect: ch.expect}
 	var override string
 	if ch.page.filter("override") != "" {
 		request.Override, override = ch.by.Reason, "REASON"
@@ -110,7 +111,7 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		if part.Refusal != "" {
 			note += " skipped: " + part.Refusal
 		}
-		if part.Refusal == inbox.RefusedTooOld || part.Refusal == inbox.RefusedQuarantined || part.Refusal == inbox.RefusedMismatch {
+		if part.Refusal == inboxops.RefusedTooOld || part.Refusal == inboxops.RefusedQuarantined || part.Refusal == inboxops.RefusedMismatch {
 			ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})
@@ -172,7 +173,7 @@ func (c *console) resumeReplay(ctx context.Context, ch *change) error {
 }
 
 func (c *console) retry(ctx context.Context, ch *change) error {
-	return c.operate(ctx, ch, "dlq retry", func(op inbox.Operation) ([]inbox.Change, error) {
+	return c.operate(ctx, ch, "dlq retry", func(op inboxops.Operation) ([]inboxops.Change, error) {
 		changes, err := c.store.Retry(ctx, op, ch.by)
 		ch.Warnings = append(ch.Warnings, inspection.RetryWarnings(ctx, c.db, c.config.Schema, changes)...)
 		return changes, err
@@ -180,7 +181,7 @@ func (c *console) retry(ctx context.Context, ch *change) error {
 }
 
 func (c *console) discard(ctx context.Context, ch *change) error {
-	return c.operate(ctx, ch, "dlq discard", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Discard(ctx, op, ch.by) })
+	return c.operate(ctx, ch, "dlq discard", func(op inboxops.Operation) ([]inboxops.Change, error) { return c.store.Discard(ctx, op, ch.by) })
 }
 
 func (c *console) assign(ctx context.Context, ch *change) error {
@@ -193,19 +194,19 @@ func (c *console) assign(ctx context.Context, ch *change) error {
 	case owner == "":
 		return errors.New("Name an owner.")
 	}
-	return c.operate(ctx, ch, "dlq assign", func(op inbox.Operation) ([]inbox.Change, error) { return c.store.Assign(ctx, owner, op, ch.by) }, "owner", owner)
+	return c.operate(ctx, ch, "dlq assign", func(op inboxops.Operation) ([]inboxops.Change, error) { return c.store.Assign(ctx, owner, op, ch.by) }, "owner", owner)
 }
 
-func (c *console) operate(ctx context.Context, ch *change, command string, do func(inbox.Operation) ([]inbox.Change, error), flags ...string) error {
+func (c *console) operate(ctx context.Context, ch *change, command string, do func(inboxops.Operation) ([]inboxops.Change, error), flags ...string) error {
 	if ch.apply {
-		_, err := do(inbox.Operation{Selection: inbox.Selection{Events: ch.covered.Events}, Expect: ch.expect})
+		_, err := do(inboxops.Operation{Selection: inboxops.Selection{Events: ch.covered.Events}, Expect: ch.expect})
 		return err
 	}
 	selection, err := ch.selection()
 	if err != nil {
 		return err
 	}
-	changes, err := do(inbox.Operation{Selection: selection, DryRun: true})
+	changes, err := do(inboxops.Operation{Selection: selection, DryRun: true})
 	for _, one := range changes {
 		ch.add(one.EventID, one.State+" in "+one.Consumer, one.Err)
 		if one.Err == nil {
@@ -238,7 +239,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 		return err
 	}
 	payload, payloadErr := ch.askPayload(original.Payload) // reported once the form has all its fields
-	correction := inbox.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
+	correction := inboxops.Correction{Ref: ref, Payload: payload, DryRun: !ch.apply}
 	var version string
 	if history.Written != nil && history.Written.AggregateType != "" { // the original's version is taken
 		if version, err = c.askVersion(ctx, ch, history.Written, &correction); err != nil {
@@ -250,7 +251,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	}
 	if !ch.answered() {
 		ch.Rows = []previewRow{{"It failed with", original.LastError}}
-		return c.warnOfCorrection(ctx, ch, ref, inbox.Corrected{InboxOnly: history.Written == nil})
+		return c.warnOfCorrection(ctx, ch, ref, inboxops.Corrected{InboxOnly: history.Written == nil})
 	}
 	if payloadErr != nil {
 		return payloadErr
@@ -275,7 +276,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 	return c.warnOfCorrection(ctx, ch, ref, corrected)
 }
 
-func (c *console) warnOfCorrection(ctx context.Context, ch *change, ref inbox.Ref, corrected inbox.Corrected) error {
+func (c *console) warnOfCorrection(ctx context.Context, ch *change, ref inbox.Ref, corrected inboxops.Corrected) error {
 	warnings, err := inspection.CorrectionWarnings(ctx, c.db, c.config.Schema, c.store, ref, corrected)
 	ch.Warnings = append(ch.Warnings, warnings...)
 	return err
@@ -283,7 +284,7 @@ func (c *console) warnOfCorrection(ctx context.Context, ch *change, ref inbox.Re
 
 // askVersion sets the correction's version. It proposes "next" only if outbox.NextVersion counts the aggregate. Any other writer would
 // use that number again, which the outbox refuses for the same topic and event type.
-func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inbox.Correction) (string, error) {
+func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inboxops.Correction) (string, error) {
 	var counted bool
 	if err := c.read(ctx, func(r *reader) {
 		r.Row(ctx, versionedSQL, []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)
@@ -321,7 +322,7 @@ func (ch *change) askPayload(original []byte) (payload []byte, err error) {
 		}
 	}
 	if original == nil && len(payload) == 0 {
-		return nil, inbox.ErrUnchanged
+		return nil, inboxops.ErrUnchanged
 	}
 	if !json.Valid(original) {
 		return payload, nil
@@ -334,7 +335,7 @@ func (ch *change) askPayload(original []byte) (payload []byte, err error) {
 		return nil, err
 	}
 	if before.String() == after.String() {
-		return nil, inbox.ErrUnchanged
+		return nil, inboxops.ErrUnchanged
 	}
 	return after.Bytes(), nil
 }

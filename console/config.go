@@ -13,7 +13,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
@@ -70,7 +69,7 @@ type Peer struct {
 	ConsoleURL string
 }
 
-func (p Peer) schema() string { return cmp.Or(p.Schema, inbox.DefaultSchema) }
+func (p Peer) schema() string { return cmp.Or(p.Schema, postgres.DefaultSchema) }
 
 var peerName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}$`)
 
@@ -118,7 +117,7 @@ func (u User) may(needed Role) bool {
 }
 
 func (c *Config) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Retention.Schema = c.Schema
 	if c.Logger == nil {
 		c.Logger = watermill.NopLogger{}
@@ -128,7 +127,7 @@ func (c *Config) setDefaults() {
 // ignored returns an error that names each setting without effect, and the field to use instead.
 func (c Config) ignored() error {
 	var errs []error
-	if schema := c.Retention.Schema; schema != "" && schema != cmp.Or(c.Schema, inbox.DefaultSchema) {
+	if schema := c.Retention.Schema; schema != "" && schema != cmp.Or(c.Schema, postgres.DefaultSchema) {
 		errs = append(errs, fmt.Errorf("Retention.Schema %q is ignored: set Schema", schema))
 	}
 	if len(c.Connection.Brokers) == 0 && !reflect.ValueOf(c.Connection).IsZero() {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/internal/views/stuck"
@@ -22,8 +23,8 @@ import (
 )
 
 // failureFilter reads the filters of the failures page. They have the names of the flags of "millrace dlq".
-func failureFilter(p *page) (inbox.Filter, error) {
-	f := inbox.Filter{
+func failureFilter(p *page) (inboxops.Filter, error) {
+	f := inboxops.Filter{
 		State: usertext.Word(p.filter("state")), Consumer: p.Query.Get("consumer"), Topic: p.filter("topic"), ErrorClass: usertext.Word(p.filter("class")),
 		Fingerprint: p.filter("group"), Owner: p.Query.Get("owner"),
 		Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), EventType: p.filter("type"),
@@ -43,38 +44,38 @@ func failureFilter(p *page) (inbox.Filter, error) {
 }
 
 // groups counts dead letters, which reads all of them. So filters that select whole groups share the reading without a filter.
-func (c *console) groups(ctx context.Context, p *page, f inbox.Filter) ([]inbox.Group, error) {
-	if f != (inbox.Filter{}) && wholeGroups(f) {
-		if all, err := c.groups(ctx, p, inbox.Filter{}); err != nil || len(all) < inbox.MaxPage {
-			return slices.DeleteFunc(slices.Clone(all), func(g inbox.Group) bool {
+func (c *console) groups(ctx context.Context, p *page, f inboxops.Filter) ([]inboxops.Group, error) {
+	if f != (inboxops.Filter{}) && wholeGroups(f) {
+		if all, err := c.groups(ctx, p, inboxops.Filter{}); err != nil || len(all) < inboxops.MaxPage {
+			return slices.DeleteFunc(slices.Clone(all), func(g inboxops.Group) bool {
 				return g.Consumer != cmp.Or(f.Consumer, g.Consumer) || g.Topic != cmp.Or(f.Topic, g.Topic) || g.Fingerprint != cmp.Or(f.Fingerprint, g.Fingerprint)
 			}), err
 		}
 	}
-	f.Limit = inbox.MaxPage
-	return shared(ctx, c, p, fmt.Sprintf("groups %#v", f), longer, func(ctx context.Context) ([]inbox.Group, error) { return c.store.Groups(ctx, f) })
+	f.Limit = inboxops.MaxPage
+	return shared(ctx, c, p, fmt.Sprintf("groups %#v", f), longer, func(ctx context.Context) ([]inboxops.Group, error) { return c.store.Groups(ctx, f) })
 }
 
-func wholeGroups(f inbox.Filter) bool {
-	return f == inbox.Filter{Consumer: f.Consumer, Topic: f.Topic, Fingerprint: f.Fingerprint}
+func wholeGroups(f inboxops.Filter) bool {
+	return f == inboxops.Filter{Consumer: f.Consumer, Topic: f.Topic, Fingerprint: f.Fingerprint}
 }
 
 // group is a group with its distinct errors.
 type group struct {
-	inbox.Group
+	inboxops.Group
 	Distinct errorList
 }
 
 // groupsWithErrors reads the largest groups and their errors at the same time, because each reading passes over all their events.
-func (c *console) groupsWithErrors(ctx context.Context, p *page, f inbox.Filter) (list []group, more bool, err error) {
+func (c *console) groupsWithErrors(ctx context.Context, p *page, f inboxops.Filter) (list []group, more bool, err error) {
 	var (
 		counting errgroup.Group
-		counts   []inbox.ErrorCount
+		counts   []inboxops.ErrorCount
 		other    = *p
 	)
 	counting.Go(func() (err error) {
-		counts, err = shared(ctx, c, &other, fmt.Sprintf("errors %#v", f), longer, func(ctx context.Context) ([]inbox.ErrorCount, error) {
-			return c.store.Errors(ctx, inbox.Selection{Filter: f})
+		counts, err = shared(ctx, c, &other, fmt.Sprintf("errors %#v", f), longer, func(ctx context.Context) ([]inboxops.ErrorCount, error) {
+			return c.store.Errors(ctx, inboxops.Selection{Filter: f})
 		})
 		return err
 	})
@@ -94,11 +95,11 @@ func (c *console) groupsWithErrors(ctx context.Context, p *page, f inbox.Filter)
 
 // errorList holds the most frequent errors, and counts the events of the others.
 type errorList struct {
-	First  []inbox.ErrorCount
+	First  []inboxops.ErrorCount
 	Others int64
 }
 
-func listErrors(counts []inbox.ErrorCount) errorList {
+func listErrors(counts []inboxops.ErrorCount) errorList {
 	list := errorList{First: counts[:min(len(counts), previewRows)]}
 	for _, c := range counts[len(list.First):] {
 		list.Others += c.Count
@@ -131,11 +132,11 @@ func ticked(values []string) (refs []inbox.Ref, err error) {
 }
 
 type failuresPage struct {
-	Filter            inbox.Filter
+	Filter            inboxops.Filter
 	Groups            []group
 	GroupsError       error // the list is still useful
 	MoreGroups        bool
-	Events            []inbox.DeadLetter
+	Events            []inboxops.DeadLetter
 	Next              string
 	OtherStates       []string
 	Parking           []verdict.Consumer // they have parked events, which a page of dead letters would hide
@@ -188,7 +189,7 @@ func (c *console) failures(ctx context.Context, p *page) error {
 		return errBadPlace
 	}
 	filter.Limit = pageRows + 1
-	events, err := shared(ctx, c, p, fmt.Sprintf("list %#v", filter), longer, func(ctx context.Context) ([]inbox.DeadLetter, error) {
+	events, err := shared(ctx, c, p, fmt.Sprintf("list %#v", filter), longer, func(ctx context.Context) ([]inboxops.DeadLetter, error) {
 		return c.store.List(ctx, filter)
 	})
 	if err != nil {
@@ -206,7 +207,7 @@ func (c *console) failures(ctx context.Context, p *page) error {
 	return nil
 }
 
-func (c *console) otherStates(ctx context.Context, p *page, f inbox.Filter) ([]string, error) {
+func (c *console) otherStates(ctx context.Context, p *page, f inboxops.Filter) ([]string, error) {
 	return shared(ctx, c, p, fmt.Sprintf("other states %#v", f), longer, func(ctx context.Context) ([]string, error) {
 		return inspection.OtherStates(ctx, c.store, f)
 	})

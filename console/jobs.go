@@ -6,6 +6,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
 )
 
@@ -55,7 +56,7 @@ func (c *console) halt(do func(*job.Control, context.Context, string, inbox.By, 
 	}
 }
 
-func (c *console) pauseConsumer(do func(*inbox.Store, context.Context, string, inbox.By, bool) error, verb string) func(context.Context, *change) error {
+func (c *console) pauseConsumer(do func(*inboxops.Store, context.Context, string, inboxops.By, bool) error, verb string) func(context.Context, *change) error {
 	return func(ctx context.Context, ch *change) error {
 		name := ch.page.Query.Get("consumer")
 		ch.Back, ch.Count, ch.Summary = link("consumers"), 1, "consumer "+name

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
@@ -80,7 +81,7 @@ func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, 
 		rest = briefly
 	}
 	return shared(ctx, c, p, fmt.Sprint("errors ", of), rest, func(ctx context.Context) (lines []string, err error) {
-		var selection inbox.Selection
+		var selection inboxops.Selection
 		if of.Recent {
 			selection.Filter.Since = now.Add(-time.Minute)
 		}
@@ -101,7 +102,7 @@ func (c *console) errorLines(ctx context.Context, p *page, of verdict.ErrorsOf, 
 func (c *console) failedAndParked(ctx context.Context, consumers []string) (events []inbox.Ref, err error) {
 	err = c.read(ctx, func(r *reader) {
 		events = reading.Rows(ctx, r.Reader, r.File("parked"), func(e *inbox.Ref) []any { return []any{&e.Consumer, &e.EventID} },
-			pq.Array(consumers), inbox.MaxSelection)
+			pq.Array(consumers), inboxops.MaxSelection)
 	})
 	return events, err
 }

@@ -5,13 +5,14 @@ import (
 	"errors"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
 type replayPage struct {
-	inbox.ReplayJob
+	inboxops.ReplayJob
 	Finished int
-	Events   []inbox.ReplayEvent
+	Events   []inboxops.ReplayEvent
 	Next     string
 }
 
@@ -52,9 +53,9 @@ type latestReplay struct {
 // latestReplays counts the results of the replays that are done. Those no longer change, so the readings rest long.
 func (c *console) latestReplays(ctx context.Context, replays []verdict.Replay) (list []latestReplay, err error) {
 	for _, r := range replays {
-		var counted inbox.ReplayJob
+		var counted inboxops.ReplayJob
 		if r.State == "done" {
-			counted, err = shared(ctx, c, &page{}, "results "+r.ID, longer, func(ctx context.Context) (inbox.ReplayJob, error) { return c.store.ReplayJob(ctx, r.ID) })
+			counted, err = shared(ctx, c, &page{}, "results "+r.ID, longer, func(ctx context.Context) (inboxops.ReplayJob, error) { return c.store.ReplayJob(ctx, r.ID) })
 			if errors.Is(err, inbox.ErrNotFound) { // retention has just deleted it
 				continue
 			} else if err != nil {

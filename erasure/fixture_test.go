@@ -20,7 +20,8 @@ import (
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -35,7 +36,7 @@ const (
 )
 
 var (
-	by       = inbox.By{Actor: "ann", Reason: "request 7"}
+	by       = inboxops.By{Actor: "ann", Reason: "request 7"}
 	customer = erasure.Request{AggregateType: "customer", AggregateID: "42"}
 )
 
@@ -44,13 +45,13 @@ type rig struct {
 	*testing.T
 	db, eraser *sql.DB
 	dsn, dir   string
-	store      *inbox.Store
+	store      *inboxops.Store
 }
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
-	store, err := inbox.NewStore(db, inbox.Config{})
+	store, err := inboxops.NewStore(db, inboxops.Config{})
 	require.NoError(t, err)
 	eraser := testkit.Open(t, "postgres", testkit.As(t, dsn, migrations.Erasure))
 	eraser.SetMaxOpenConns(1)

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -47,7 +48,7 @@ type External struct {
 func (x External) Validate() error {
 	errs := []error{inbox.Config{Schema: x.Schema}.Validate()}
 	if x.Consumer != "" {
-		errs = append(errs, inbox.ValidateConsumer(x.Consumer))
+		errs = append(errs, roster.ValidateConsumer(x.Consumer))
 	}
 	if x.DB == nil {
 		errs = append(errs, errors.New("DB is missing"))
@@ -169,7 +170,7 @@ func (x External) check(step string) error {
 	x.EventID = ""
 	err := errors.Join(x.Validate(), ofEvent)
 	if x.Consumer == "" {
-		err = errors.Join(err, fmt.Errorf("pass on the context of a handler, or set Consumer: %w", inbox.ValidateConsumer("")))
+		err = errors.Join(err, fmt.Errorf("pass on the context of a handler, or set Consumer: %w", roster.ValidateConsumer("")))
 	}
 	if err == nil {
 		return nil
@@ -182,8 +183,8 @@ func (x External) check(step string) error {
 }
 
 func validateStep(step string) error {
-	if inbox.ValidateConsumer(step) != nil { // the same rules
-		return fmt.Errorf("step %q is not 1 to %d bytes of UTF-8 without control characters", step, inbox.MaxConsumerLength)
+	if roster.ValidateConsumer(step) != nil { // the same rules
+		return fmt.Errorf("step %q is not 1 to %d bytes of UTF-8 without control characters", step, roster.MaxConsumerLength)
 	}
 	return nil
 }

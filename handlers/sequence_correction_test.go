@@ -10,7 +10,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -33,17 +34,17 @@ func TestTheVersionOfASkippedCorrectionIsNoGap(t *testing.T) {
 	original := paid("v1", 1)
 	require.NoError(t, receive(original))
 
-	store, err := inbox.NewStore(db, inbox.Config{})
+	store, err := inboxops.NewStore(db, inboxops.Config{})
 	require.NoError(t, err)
 	failed := inbox.Event{Consumer: "other", ID: "v1", Delivery: event.Delivery{Topic: "orders"}, Payload: original.Payload, Headers: original.Metadata}
 	_, err = store.Bury(t.Context(), failed, inbox.Death{Class: inbox.ClassPermanent}, nil)
 	require.NoError(t, err)
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
-	_, err = store.Correct(t.Context(), inbox.Correction{
-		Ref: inbox.Ref{Consumer: "other", EventID: "v1"}, NewID: "v2", Payload: []byte("{}"),
+	_, err = store.Correct(t.Context(), inboxops.Correction{
+		Ref: inboxops.Ref{Consumer: "other", EventID: "v1"}, NewID: "v2", Payload: []byte("{}"),
 		Version: func(context.Context, *sql.Tx, string, string) (int64, error) { return 2, nil },
-	}, publisher, inbox.By{Actor: "ann", Reason: "typing error"})
+	}, publisher, inboxops.By{Actor: "ann", Reason: "typing error"})
 	require.NoError(t, err)
 	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{})
 	require.NoError(t, err)

@@ -1,27 +1,13 @@
 package inbox
 
 import (
-	"crypto/sha256"
-	"errors"
-	"fmt"
-	"strings"
-	"time"
-	"unicode"
-	"unicode/utf8"
-
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox/internal/slots"
-	"github.com/millrace-go/millrace/internal/consumer/columns"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	engine "github.com/millrace-go/millrace/internal/inbox"
 )
-
-// MaxConsumerLength is the longest consumer name in bytes.
-const MaxConsumerLength = 100
 
 // Event is one event as it reached one consumer.
 type Event struct {
-	// Consumer is the consumer's name, at most MaxConsumerLength bytes. Each consumer handles each event once.
+	// Consumer is the consumer's name, at most 100 bytes. Each consumer handles each event once.
 	Consumer string
 	// ID is the event's identity within the consumer, usually its event_id.
 	ID string
@@ -41,24 +27,10 @@ type Event struct {
 	Claim    int64
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
-
-	// The Store sets the remaining fields on its own copy of the event.
-
-	// presumedSkip is set if the consumer probably has no route for the event. Its row may then be inserted as a skip at once.
-	presumedSkip *roster.Presumed
-	// slotUse says whether the transaction counts as a retry or as a batch. Each of these may use only a share of the pool's
-	// connections. A replayed event always counts as a retry.
-	slotUse slots.Use
-	// budget is set if the event has left a Batch for a transaction of its own. It is the effect's budget before that detour.
-	budget time.Duration
-	// ascii makes the Store write headers and error texts in ASCII. It is set after the database's encoding has refused them.
-	ascii bool
-	// handledAgain is set if the event has taken effect before, and a refill now stores it for a second run.
-	handledAgain bool
 }
 
-// Returned describes a dead-letter record that was put back on the topic of its event, for Millrace's own packages.
-type Returned struct {
+// Returned describes a dead-letter record that was put back on the topic of its event.
+type Returned = struct {
 	// RecordID is the record's own event_id. If the inbox has a row under that id, the delivery is a duplicate.
 	RecordID string
 	// Own means that this consumer wrote the record. If the event is still dead, Once handles it, and Bury counts another death.
@@ -66,103 +38,11 @@ type Returned struct {
 }
 
 // Validate names every field the inbox cannot store.
-func (e Event) Validate() error {
-	var errs []error
-	if err := ValidateConsumer(e.Consumer); err != nil {
-		errs = append(errs, err)
+func (e Event) Validate() error { return e.inner().Validate() }
+
+func (e Event) inner() engine.Event {
+	return engine.Event{
+		Consumer: e.Consumer, ID: e.ID, Delivery: e.Delivery, HasDelivery: e.HasDelivery, Payload: e.Payload, Headers: e.Headers,
+		Attempts: e.Attempts, Replayed: e.Replayed, Claim: e.Claim, Returned: e.Returned,
 	}
-	if err := event.ValidateID(e.ID); err != nil {
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
 }
-
-// ValidateConsumer checks a consumer name: 1 to MaxConsumerLength bytes of UTF-8 without control characters. The error wraps
-// event.ErrInvalid.
-func ValidateConsumer(name string) error {
-	switch {
-	case name == "":
-		return fmt.Errorf("%w: the consumer has no name", event.ErrInvalid)
-	case len(name) > MaxConsumerLength:
-		return fmt.Errorf("%w: consumer %q is %d bytes long, the limit is %d", event.ErrInvalid, name, len(name), MaxConsumerLength)
-	case !utf8.ValidString(name), strings.ContainsFunc(name, unicode.IsControl):
-		return fmt.Errorf("%w: consumer %q is not valid UTF-8 without control characters", event.ErrInvalid, name)
-	}
-	return nil
-}
-
-// idRefused reports whether err can mean that the database's encoding lacks a character of the event's id. That is impossible for a
-// replayed event, whose id is stored already, and for an id in ASCII.
-func (e Event) idRefused(err error) bool {
-	if e.Replayed {
-		return false
-	}
-	characterRefused := postgres.Class(err) == postgres.DataClass && postgres.Unencodable(err)
-	return characterRefused && !postgres.IsASCII(e.ID)
-}
-
-func (e Event) attempts() int { return max(e.Attempts, 1) }
-
-// coordinates returns the values of the columns topic, kafka_partition, kafka_offset and record_time, in that order.
-func (e Event) coordinates() []any {
-	if !e.HasDelivery {
-		return []any{e.Delivery.Topic, nil, nil, nullTime(e.Delivery.Timestamp)}
-	}
-	return []any{e.Delivery.Topic, e.Delivery.Partition, e.Delivery.Offset, nullTime(e.Delivery.Timestamp)}
-}
-
-// columns returns the values that store the whole event: its coordinates, and then payload_hash, record_key, payload and headers.
-func (e Event) columns() ([]any, error) {
-	headers, err := e.storedHeaders()
-	if err != nil {
-		return nil, err
-	}
-	hash := sha256.Sum256(e.Payload)
-	return append(e.coordinates(), hash[:], postgres.Nullable(e.Delivery.Key), postgres.Nullable(e.Payload), string(headers)), nil
-}
-
-// storedHeaders returns the value of the column headers: a JSON object, with base64 for each name or value that is not plain text.
-func (e Event) storedHeaders() ([]byte, error) {
-	plain := postgres.IsText
-	if e.ascii {
-		plain = postgres.IsASCII
-	}
-	headers, err := encodeHeadersWith(e.Headers, plain, e.handledAgain)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: encode headers: %w", err)
-	}
-	return headers, nil
-}
-
-// keyHash returns the hash of the key that the event blocks while it is parked. An event without a record key blocks nothing, so
-// its hash is nil.
-func (e Event) keyHash() []byte {
-	if e.Delivery.Key == nil {
-		return nil
-	}
-	return e.waitHash()
-}
-
-// waitHash returns the hash of the key that must be free before the event can run. Unlike keyHash, it is never nil: an event
-// without a record key waits for a placeholder key, which only a refill blocks.
-func (e Event) waitHash() []byte { return columns.WaitHash(e.Delivery.Key) }
-
-// present returns a bytea value that was read from the database, as nil only if it was NULL. The difference matters, because a nil
-// payload is a tombstone. lib/pq reads an empty value as nil too if bytea_output is escape, so the statement must say whether the
-// value is null.
-func present(value []byte, null bool) []byte {
-	if value == nil && !null {
-		return []byte{}
-	}
-	return value
-}
-
-// nullTime returns nil for a time that cannot be stored.
-func nullTime(t time.Time) any {
-	if !columns.Storable(t) {
-		return nil
-	}
-	return t
-}
-
-func beyondASCII(r rune) bool { return r > unicode.MaxASCII }

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/middleware"
@@ -77,7 +78,7 @@ func TestACorrectionTakesEffectOnlyWhereItsOriginalHasNot(t *testing.T) {
 	s.publish(s.topic, event.New(order.Type, []byte(`"bad"`), event.WithID("order")))
 	settled(others + 1)
 
-	correction := inbox.Correction{Ref: inbox.Ref{Consumer: "bill-on", EventID: "order"}, Payload: []byte(`"good"`)}
+	correction := inboxops.Correction{Ref: inbox.Ref{Consumer: "bill-on", EventID: "order"}, Payload: []byte(`"good"`)}
 	_, err = s.inbox.Correct(t.Context(), correction, s.outbox, inbox.By{Actor: "ann", Reason: "typing error"})
 	require.NoError(t, err)
 	settled(others + 2)

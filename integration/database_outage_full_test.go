@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -29,7 +29,7 @@ func (s *system) onServer(dsn string) {
 	require.NoError(s.t, migrations.Up(s.t.Context(), s.db, migrations.Config{Shards: testkit.ManyShards}))
 	_, err := s.db.Exec(businessTables)
 	require.NoError(s.t, err)
-	s.inbox, err = inbox.NewStore(s.db, inbox.Config{})
+	s.inbox, err = inboxops.NewStore(s.db, inboxops.Config{})
 	require.NoError(s.t, err)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
@@ -83,18 +84,18 @@ func TestConsumersOperatorsAndRetentionNeedNoMoreThanTheirRights(t *testing.T) {
 	by := inbox.By{Actor: "ann", Reason: "mended"}
 	operator.replay(single, "dead-1")
 	s.awaitEffects(single, append(ids, "parked-v1", "parked-v2", "dead-1")...)
-	ref := func(id string) inbox.Operation {
-		return inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: single, EventID: id}}}}
+	ref := func(id string) inboxops.Operation {
+		return inboxops.Operation{Selection: inboxops.Selection{Events: []inbox.Ref{{Consumer: single, EventID: id}}}}
 	}
 	_, err := operator.inbox.Assign(t.Context(), "ann", ref("dead-2"), by)
 	require.NoError(t, err)
 	_, err = operator.inbox.Discard(t.Context(), ref("dead-2"), by)
 	require.NoError(t, err)
-	_, err = operator.inbox.Correct(t.Context(), inbox.Correction{Ref: inbox.Ref{Consumer: single, EventID: "dead-3"}, Payload: []byte(`{"n":2}`)}, s.outbox, by)
+	_, err = operator.inbox.Correct(t.Context(), inboxops.Correction{Ref: inbox.Ref{Consumer: single, EventID: "dead-3"}, Payload: []byte(`{"n":2}`)}, s.outbox, by)
 	require.NoError(t, err)
-	job, err := operator.inbox.BeginReplay(t.Context(), inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: batched}}}, by)
+	job, err := operator.inbox.BeginReplay(t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: batched}}}, by)
 	require.NoError(t, err)
-	replayer, err := inbox.NewReplayer(operator.db, inbox.ReplayerConfig{}, nil)
+	replayer, err := inboxops.NewReplayer(operator.db, inboxops.ReplayerConfig{}, nil)
 	require.NoError(t, err)
 	job, err = replayer.Drive(t.Context(), job.ID)
 	require.NoError(t, err)
@@ -102,14 +103,14 @@ func TestConsumersOperatorsAndRetentionNeedNoMoreThanTheirRights(t *testing.T) {
 
 	_, err = operator.inbox.Stats(t.Context())
 	require.NoError(t, err)
-	_, err = operator.inbox.Groups(t.Context(), inbox.Filter{})
+	_, err = operator.inbox.Groups(t.Context(), inboxops.Filter{})
 	require.NoError(t, err)
 	_, err = operator.inbox.Trace(t.Context(), "dead-1")
 	require.NoError(t, err)
 	_, err = operator.inbox.ReplayEvents(t.Context(), job.ID, 0, 10)
 	require.NoError(t, err)
 	var exported bytes.Buffer
-	_, err = operator.inbox.Export(t.Context(), inbox.Filter{}, &exported)
+	_, err = operator.inbox.Export(t.Context(), inboxops.Filter{}, &exported)
 	require.NoError(t, err)
 
 	cleaner, err := retention.NewCleaner(cleaning.db, retention.Config{}, s.logs)

@@ -12,11 +12,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -39,7 +40,7 @@ var refillEndsSQL string
 type refillRun struct {
 	*refillPlan
 	stored storedRefill
-	store  *inbox.Store
+	store  *inboxops.Store
 	ends   []partitionEnd
 	uptake uptake
 	room   int            // events that may be added before the waiting ones are counted again
@@ -57,7 +58,7 @@ type partitionEnd struct {
 }
 
 func newRefillRun(ctx context.Context, p *refillPlan) (*refillRun, error) {
-	store, err := inbox.NewStore(p.inbox.DB, inbox.Config{Schema: p.inbox.Schema})
+	store, err := inboxops.NewStore(p.inbox.DB, inboxops.Config{Schema: p.inbox.Schema})
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
 )
 
@@ -24,7 +24,7 @@ type CursorConfig struct {
 }
 
 func (c *CursorConfig) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 }
 

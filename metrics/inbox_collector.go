@@ -32,7 +32,7 @@ type InboxConfig struct {
 }
 
 func (c *InboxConfig) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 	c.MaxConsumers = cmp.Or(c.MaxConsumers, 100)
 }

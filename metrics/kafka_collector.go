@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/kafka"
@@ -30,7 +30,7 @@ type KafkaConfig struct {
 }
 
 func (c *KafkaConfig) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
+	public "github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -123,7 +124,7 @@ func TestThePoisonOfABatchIsRetriedAndDeadAndTheOthersActOnce(t *testing.T) {
 			chain[len(chain)-1] = middleware.Dedup{
 				DB: testkit.Open(t, driver, r.dsn), Consumer: "projection", Outbox: r.outbox, Batch: 10,
 				OnApplied:  func(*message.Message) { applied.add() },
-				OnFallback: func(inbox.Event, error) { fallbacks.add() },
+				OnFallback: func(public.Event, error) { fallbacks.add() },
 			}.Middleware
 			chain[1] = middleware.DeadLetter{DB: r.db, Consumer: "projection", Publisher: r.outbox}.Middleware
 			handle := message.HandlerFunc(func(msg *message.Message) ([]*message.Message, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -105,14 +106,16 @@ func (k *Kit) list(state string) (all []inbox.DeadLetter) {
 	k.t.Helper()
 	ctx, cancel := k.bounded()
 	defer cancel()
-	store, err := inbox.NewStore(k.db, inbox.Config{Schema: k.config.Router.Schema})
+	store, err := inboxops.NewStore(k.db, inboxops.Config{Schema: k.config.Router.Schema})
 	k.check("read the inbox", err)
-	for filter := (inbox.Filter{State: state}); ; filter.After = all[len(all)-1].Cursor() {
+	for filter := (inboxops.Filter{State: state}); ; {
 		page, err := store.List(ctx, filter)
 		k.check("read the inbox", err)
 		if len(page) == 0 {
 			return all
 		}
-		all = append(all, page...)
+		for _, d := range page {
+			all, filter.After = append(all, inbox.DeadLetter(d)), d.Cursor()
+		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/finite"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 )
 
 // Forever is the age of rows that are never deleted, and the retention of a topic that never deletes records.
@@ -135,9 +137,9 @@ type Config struct {
 func (c *Config) setDefaults() {
 	finite.Times(&c.RelayLease, &c.Interval, &c.Lease, &c.Patience, &c.Pause)
 	finite.Counts(&c.BatchSize)
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Outbox = cmp.Or(c.Outbox, DefaultOutbox)
-	c.Inbox = cmp.Or(c.Inbox, inbox.DefaultDedupWindow)
+	c.Inbox = cmp.Or(c.Inbox, inboxops.DefaultDedupWindow)
 	c.InboxDuplicates = cmp.Or(c.InboxDuplicates, 14*day)
 	c.Parked = cmp.Or(c.Parked, 90*day)
 	c.Audit = cmp.Or(c.Audit, 365*day)

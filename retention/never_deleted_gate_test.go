@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -22,9 +23,9 @@ func TestClosingTheDeadLettersOfAForgottenConsumerDoesNotBringItBack(t *testing.
 	r.exec("update millrace.inbox set state = 'dead', headers = '{}' where consumer = 'mails' and event_id = 'a-1'")
 	_, err := r.cleaner(retention.Config{}).Forget(t.Context(), "mails", "", operator, false)
 	require.NoError(t, err)
-	store, err := inbox.NewStore(r.db, inbox.Config{})
+	store, err := inboxops.NewStore(r.db, inboxops.Config{})
 	require.NoError(t, err)
-	changes, err := store.Discard(t.Context(), inbox.Operation{Selection: inbox.Selection{Events: []inbox.Ref{{Consumer: "mails", EventID: "a-1"}}}}, operator)
+	changes, err := store.Discard(t.Context(), inboxops.Operation{Selection: inboxops.Selection{Events: []inbox.Ref{{Consumer: "mails", EventID: "a-1"}}}}, operator)
 	require.NoError(t, err)
 	require.NoError(t, changes[0].Err)
 	r.exec("update millrace.retention_consumer set forgotten_at = forgotten_at - interval '30 days' where forgotten_at is not null")

@@ -76,7 +76,7 @@ type RestoreConfig struct {
 }
 
 func (c *RestoreConfig) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, inbox.DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.BatchSize = cmp.Or(c.BatchSize, 500)
 	c.LockTimeout = cmp.Or(c.LockTimeout, 2*time.Second)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -26,7 +27,7 @@ func (s *system) erase(ctx context.Context) error {
 func (s *system) correct(ctx context.Context) error {
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	if err == nil {
-		_, err = s.store.Correct(ctx, inbox.Correction{Ref: inbox.Ref{Consumer: "billing", EventID: "a1"}, Payload: []byte("{}")}, publisher, operator)
+		_, err = s.store.Correct(ctx, inboxops.Correction{Ref: inbox.Ref{Consumer: "billing", EventID: "a1"}, Payload: []byte("{}")}, publisher, operator)
 	}
 	return err
 }
@@ -42,8 +43,8 @@ func TestLongCallRefusesOperators(t *testing.T) {
 	testkit.Receive(t, entered)
 	erased := make(chan error, 1)
 	go func() { erased <- s.erase(t.Context()) }()
-	require.ErrorIs(t, s.correct(t.Context()), inbox.ErrCalling)
-	require.ErrorIs(t, testkit.Receive(t, erased), inbox.ErrCalling)
+	require.ErrorIs(t, s.correct(t.Context()), inboxops.ErrCalling)
+	require.ErrorIs(t, testkit.Receive(t, erased), inboxops.ErrCalling)
 
 	answers <- nil
 	s.await("paid", 1)
@@ -62,7 +63,7 @@ func TestDiscardOfADrainingKeyStopsItsNextCalls(t *testing.T) {
 	for _, id := range []string{"a1", "a2", "a3"} {
 		acked(t, process.deliver(id, "ann"))
 	}
-	all := inbox.Operation{Selection: inbox.Selection{Filter: inbox.Filter{State: inbox.StateWaiting, Key: "ann"}}}
+	all := inboxops.Operation{Selection: inboxops.Selection{Filter: inboxops.Filter{State: inbox.StateWaiting, Key: "ann"}}}
 	_, err := s.store.Retry(t.Context(), all, operator)
 	require.NoError(t, err)
 	testkit.Receive(t, entered)

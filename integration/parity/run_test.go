@@ -23,6 +23,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -59,7 +60,7 @@ type run struct {
 
 	admin, db    *sql.DB
 	network      *network
-	store        *inbox.Store // the operator's
+	store        *inboxops.Store // the operator's
 	topic, group string
 	logger       *watermill.CaptureLoggerAdapter
 	outbox       *outbox.ContextPublisher
@@ -87,7 +88,7 @@ func play(t *testing.T, s scenario, w way, in database, newBroker func(*run) bro
 	r.db = sql.OpenDB(connector)
 	r.db.SetMaxIdleConns(8)
 	t.Cleanup(func() { require.NoError(t, r.db.Close()) })
-	r.store, err = inbox.NewStore(r.admin, inbox.Config{})
+	r.store, err = inboxops.NewStore(r.admin, inboxops.Config{})
 	require.NoError(t, err)
 
 	if !s.cold {

@@ -50,8 +50,8 @@ func outgrown(t *testing.T) *sql.Conn {
 func TestEveryLookupOfAnEventUsesItsID(t *testing.T) {
 	t.Parallel()
 	conn, all := outgrown(t), lookups(t)
-	require.Contains(t, all, "inbox/sql/take.sql")
-	require.Contains(t, all, "inbox/once.go")
+	require.Contains(t, all, "internal/inbox/sql/take.sql")
+	require.Contains(t, all, "internal/inbox/once.go")
 	for file, templates := range all {
 		for _, template := range templates {
 			t.Run(file, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestEveryLookupOfAnEventUsesItsID(t *testing.T) {
 func TestAClaimReadsOnlyDueEvents(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)
-	prepare(t, conn, source(t, "inbox/sql/claim.sql"))
+	prepare(t, conn, source(t, "internal/inbox/sql/claim.sql"))
 	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 10, 1000, 1000, false, 'epoch', null, '{}')", 20)
 }
 
@@ -87,7 +87,7 @@ func TestAWakeReadsFewEventsOfALargeBacklog(t *testing.T) {
 				select 'new', 'failed' || n, 'parked', 'new', '', '{}', n::text::bytea, n, now() + interval '1 hour' + n * interval '1 ms', 'down'
 				  from generate_series(1, 5000) n;`+analyse)
 			testkit.Exec(t, conn, "select "+strings.ReplaceAll(postgres.Tx{Planning: postgres.ByIndex}.Settings(), "true)", "false)"))
-			prepare(t, conn, source(t, "inbox/sql/wake.sql"))
+			prepare(t, conn, source(t, "internal/inbox/sql/wake.sql"))
 			for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 				testkit.Exec(t, conn, "set plan_cache_mode = "+mode)
 				testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 'down', 1000, 7200000, 2)", 10, mode)
@@ -100,7 +100,7 @@ func TestAWakeReadsFewEventsOfALargeBacklog(t *testing.T) {
 func TestTheSearchForStrandedKeysReadsEachRowOnce(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)
-	prepare(t, conn, source(t, "inbox/sql/stranded.sql"))
+	prepare(t, conn, source(t, "internal/inbox/sql/stranded.sql"))
 	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', 100)", 4000)
 }
 
@@ -108,7 +108,7 @@ func TestTheSearchForOrphansReadsEachParkedRowOnce(t *testing.T) {
 	t.Parallel()
 	conn := outgrown(t)
 	testkit.Exec(t, conn, "update millrace.inbox set claimed_by = gen_random_uuid(), claimed_until = due_at where state = 'parked' and sequence <= 100")
-	prepare(t, conn, source(t, "inbox/sql/orphans.sql"))
+	prepare(t, conn, source(t, "internal/inbox/sql/orphans.sql"))
 	testkit.NoNodeLooksAtMore(t, conn, "execute tried('new', 'new', '00000000-0000-0000-0000-000000000001', 1000, true, null)", 1500)
 }
 

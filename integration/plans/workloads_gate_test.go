@@ -166,8 +166,8 @@ func (w workload) run(t *testing.T, dsn string, done func() bool) int {
 	t.Helper()
 	settings, err := pgxpool.ParseConfig(dsn + "&pool_max_conns=4&application_name=measured")
 	require.NoError(t, err)
-	orphans, _, _ := strings.Cut(source(t, "inbox/sql/orphans.sql"), "\n")
-	stranded, _, _ := strings.Cut(source(t, "inbox/sql/stranded.sql"), "\n")
+	orphans, _, _ := strings.Cut(source(t, "internal/inbox/sql/orphans.sql"), "\n")
+	stranded, _, _ := strings.Cut(source(t, "internal/inbox/sql/stranded.sql"), "\n")
 	settings.ConnConfig.Tracer = withoutSweeps{stranded, orphans}
 	pool, err := pgxpool.NewWithConfig(t.Context(), settings)
 	require.NoError(t, err)

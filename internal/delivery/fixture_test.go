@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -72,7 +73,7 @@ func (s *scene) start(eventType string) *delivery.Consumer {
 		return delivery.Route{Topic: topic, Type: eventType, Handler: s.handle}
 	}, logger)
 	require.NoError(s.t, err)
-	routes, process := byTopic[topic], roster.NewProcess(s.db, inbox.DefaultSchema, logger)
+	routes, process := byTopic[topic], roster.NewProcess(s.db, postgres.DefaultSchema, logger)
 	routes.Declare(consumerName, process)
 	process.Add(roster.Entry{Consumer: consumerName, Topic: topic, Types: []string{eventType}})
 	require.NoError(s.t, process.Declare(s.t.Context()))

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/throttle"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -57,7 +57,7 @@ func TestAFailedCallKeepsItsLeaseUntilItsEventIsParked(t *testing.T) {
 func TestADeliveryThatWaitsHasNoPermitAndNoCrashNote(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
-	s.calls = &delivery.CallConfig{Running: new(external.Running), Rate: throttle.NewRate(s.db, inbox.DefaultSchema, consumerName, 1000, time.Second)}
+	s.calls = &delivery.CallConfig{Running: new(external.Running), Rate: throttle.NewRate(s.db, postgres.DefaultSchema, consumerName, 1000, time.Second)}
 	consumer, tokens := s.start(placed), testkit.Begin(t, s.db)
 	testkit.Exec(t, tokens, "lock table millrace.inbox_rate")
 	answered := make(chan answer, 1)

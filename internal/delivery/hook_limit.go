@@ -5,8 +5,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 // HookLimit gives each hook of a consumer the time limit of a handler, because a hook blocks its event's key as a handler does.

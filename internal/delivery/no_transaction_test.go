@@ -11,9 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -152,7 +153,7 @@ func TestWithoutATransactionAnEventThatIsRefilledWhileItRunsRepeatsOnlyOnRequest
 	t.Parallel()
 	for requested, runs := range map[bool]int{false: 1, true: 2} {
 		w := newWithoutTx(t)
-		store, err := inbox.NewStore(w.db, inbox.Config{})
+		store, err := inboxops.NewStore(w.db, inboxops.Config{})
 		require.NoError(t, err)
 		w.deliver(record(t.Context(), "e1", "{}"), func(msg *message.Message) {
 			defer msg.Ack()

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -49,7 +50,7 @@ func TestASubscriptionNacksAMessageWhoseDeliveryEndsInAPause(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.start(placed)
-	store, err := inbox.NewStore(s.db, inbox.Config{})
+	store, err := inboxops.NewStore(s.db, inboxops.Config{})
 	require.NoError(t, err)
 	require.NoError(t, store.Pause(t.Context(), consumerName, inbox.By{Actor: "ann", Reason: "a faulty handler"}, false))
 	ending, end := context.WithTimeout(t.Context(), 200*time.Millisecond)

@@ -105,7 +105,7 @@ func NewControl(db *sql.DB, config Config) (*Control, error) {
 	if err != nil {
 		return nil, fmt.Errorf("job: %w", err)
 	}
-	return &Control{db: db, schema: cmp.Or(config.Schema, inbox.DefaultSchema), ledger: l}, nil
+	return &Control{db: db, schema: cmp.Or(config.Schema, postgres.DefaultSchema), ledger: l}, nil
 }
 
 // List returns up to limit jobs, at most 1000. Jobs that have not ended come first, and then the newest.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
@@ -18,13 +19,13 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	testkit.Exec(t, owner, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
 		select 'billing', n, 'dead', 'orders', '', '{}' from generate_series(1, 5) n`)
 	ctx, db, by := t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), inbox.By{Actor: "ann", Reason: "why"}
-	store, err := inbox.NewStore(db, inbox.Config{})
+	store, err := inboxops.NewStore(db, inboxops.Config{})
 	require.NoError(t, err)
-	replayer, err := inbox.NewReplayer(db, inbox.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour}, nil)
+	replayer, err := inboxops.NewReplayer(db, inboxops.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour}, nil)
 	require.NoError(t, err)
 	control, err := job.NewControl(db, job.Config{})
 	require.NoError(t, err)
-	replay, err := store.BeginReplay(ctx, inbox.ReplayRequest{PerSecond: 1e6}, by)
+	replay, err := store.BeginReplay(ctx, inboxops.ReplayRequest{PerSecond: 1e6}, by)
 	require.NoError(t, err)
 	const dead = "select count(*) from millrace.inbox where state = 'dead'"
 	ended := make(chan error, 1)
@@ -51,18 +52,18 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 
 	require.NoError(t, store.ResumeReplay(ctx, replay.ID, nil, by))
 	require.NoError(t, store.Pause(ctx, "another", by, false))
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inbox.ErrNotStopped, "it does not wait for that pause")
+	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxops.ErrNotStopped, "it does not wait for that pause")
 	require.NoError(t, store.Pause(ctx, "billing", by, false))
 	driveUntil("select count(*) from millrace.replay_event where result = 'done'", 2)
 	j, err = control.Cancel(ctx, replay.ID, by, false)
 	require.NoError(t, err)
 	require.NoError(t, testkit.Receive(t, ended))
 	require.Equal(t, 3, testkit.Scan[int](t, owner, dead), "a later pause holds the replay")
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inbox.ErrNotStopped)
+	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxops.ErrNotStopped)
 	_, err = control.Cancel(ctx, replay.ID, by, false)
 	require.ErrorIs(t, err, job.ErrHalted)
 
-	next, err := store.BeginReplay(ctx, inbox.ReplayRequest{}, by)
+	next, err := store.BeginReplay(ctx, inboxops.ReplayRequest{}, by)
 	require.NoError(t, err)
 	jobs, err := control.List(ctx, 10)
 	require.NoError(t, err)

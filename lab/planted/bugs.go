@@ -108,7 +108,7 @@ var bugs = []bug{
 	},
 	{
 		name: "no inbox", what: "a redelivery takes effect again",
-		edits: []edit{{"inbox/once.go", "	if !taken {\n", "	if !taken && e.Replayed {\n"}},
+		edits: []edit{{"internal/inbox/once.go", "	if !taken {\n", "	if !taken && e.Replayed {\n"}},
 		scenarios: []scenario{
 			in("./middleware", "TestAnEventDeliveredThreeTimesActsOnce"), millrace("demo", "--orders=100"),
 		},
@@ -117,7 +117,7 @@ var bugs = []bug{
 	{
 		name: "inbox committed before the effect", what: "an effect that fails is never tried again",
 		sample: true,
-		edits: []edit{{"inbox/once.go",
+		edits: []edit{{"internal/inbox/once.go",
 			"	if err := t.apply(ctx, budget, effect); err != nil {\n",
 			"	if err := t.tx.Commit(); err != nil {\n" +
 				"		return 0, infrastructure(\"commit\", err)\n" +
@@ -128,7 +128,7 @@ var bugs = []bug{
 				"	}\n" +
 				"	defer t.tx.Rollback()\n" +
 				"	if err := t.apply(ctx, budget, effect); err != nil {\n"}},
-		scenarios: []scenario{in("./middleware", "TestAnEventIsNotMarkedAsSeenBeforeItTookEffect"), in("./inbox", "TestRowAndEffectExistTogetherOrNotAtAll")},
+		scenarios: []scenario{in("./middleware", "TestAnEventIsNotMarkedAsSeenBeforeItTookEffect"), in("./internal/inbox", "TestRowAndEffectExistTogetherOrNotAtAll")},
 	},
 	{
 		name: "a suspect runs with other events", what: "a healthy event becomes a dead letter because another one crashed their process",

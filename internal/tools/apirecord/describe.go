@@ -161,7 +161,8 @@ func describe(pkg *types.Package) []string {
 }
 
 func describeType(name *types.TypeName, qualify types.Qualifier) []string {
-	if name.IsAlias() && !isInternal(name.Type()) || types.IsInterface(name.Type()) {
+	_, declaresFields := types.Unalias(name.Type()).(*types.Struct) // an alias of a struct without a name
+	if name.IsAlias() && !declaresFields && !isInternal(name.Type()) || types.IsInterface(name.Type()) {
 		return []string{types.ObjectString(name, qualify)}
 	}
 	structure, isStruct := name.Type().Underlying().(*types.Struct)

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -37,9 +38,9 @@ type History struct {
 	Steps       []Step    `json:"steps"`
 	Absent      []Absence `json:"without_result,omitempty"`
 
-	Written *outbox.EventDetail `json:"-"` // nil = not in this outbox
-	Rows    []inbox.DeadLetter  `json:"-"` // one for each consumer that has the event
-	Calls   []calls.Call        `json:"-"` // those with an unknown outcome
+	Written *outbox.EventDetail   `json:"-"` // nil = not in this outbox
+	Rows    []inboxops.DeadLetter `json:"-"` // one for each consumer that has the event
+	Calls   []calls.Call          `json:"-"` // those with an unknown outcome
 }
 
 // Absence is a consumer of the event's topic that has no inbox row for the event.
@@ -97,7 +98,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err != nil {
 		return History{}, err
 	}
-	store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+	store, err := inboxops.NewStore(db, inboxops.Config{Schema: schema})
 	if err != nil {
 		return History{}, err
 	}
@@ -193,13 +194,13 @@ func (r *History) readAbsent(ctx context.Context, db *sql.DB, schema string) err
 	all, err := postgres.Collect(ctx, db, func(a *Absence) []any { return []any{&a.Consumer, &a.State} },
 		postgres.Statement(absentSQL, cmp.Or(schema, postgres.DefaultSchema)), arguments...)
 	r.Absent = slices.DeleteFunc(all, func(a Absence) bool {
-		return slices.ContainsFunc(r.Rows, func(d inbox.DeadLetter) bool { return d.Consumer == a.Consumer })
+		return slices.ContainsFunc(r.Rows, func(d inboxops.DeadLetter) bool { return d.Consumer == a.Consumer })
 	})
 	return err
 }
 
 // NewHistory orders what one database has recorded of an event. If the event is not in its outbox, written is nil.
-func NewHistory(eventID string, written *outbox.EventDetail, trace inbox.Trace, unknown []calls.Call) History {
+func NewHistory(eventID string, written *outbox.EventDetail, trace inboxops.Trace, unknown []calls.Call) History {
 	r := History{EventID: eventID, Steps: []Step{}, Written: written, Rows: trace.Rows, Calls: unknown}
 	if written != nil {
 		r.written(*written)
@@ -242,7 +243,7 @@ func (r *History) written(e outbox.EventDetail) {
 }
 
 // consumed adds the steps of consumers and operators.
-func (r *History) consumed(t inbox.Trace) {
+func (r *History) consumed(t inboxops.Trace) {
 	for _, d := range t.Rows {
 		if r.Topic == "" {
 			r.describe(d.Topic, d.Headers)
@@ -294,7 +295,7 @@ func (r *History) consumed(t inbox.Trace) {
 }
 
 // resultOf returns the step that says what has become of an event at a consumer.
-func resultOf(d inbox.DeadLetter) Step {
+func resultOf(d inboxops.DeadLetter) Step {
 	step := Step{
 		At: d.UpdatedAt.UTC(), Source: "inbox", What: d.State, Consumer: d.Consumer, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays,
 		Rounds: d.Rounds, Class: d.ErrorClass, Error: d.LastError, Owner: d.Owner, ReplayID: d.ReplayID,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 )
 
 var (
@@ -85,7 +86,7 @@ func (s Search) Aggregates(ctx context.Context, name string) (types, ids []strin
 
 // OtherStates returns the states that a filter by tenant, key or type leaves out, although events in them match it. Without that
 // hint, a customer's events look absent to a person who has chosen the wrong state. An empty State leaves out all three.
-func OtherStates(ctx context.Context, store *inbox.Store, f inbox.Filter) (found []string, err error) {
+func OtherStates(ctx context.Context, store *inboxops.Store, f inboxops.Filter) (found []string, err error) {
 	if f.Tenant+f.Key+f.EventType == "" {
 		return nil, nil
 	}

@@ -8,11 +8,12 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 )
 
 // ReplayWarnings names the consumers that may never take the events of a replay.
-func ReplayWarnings(ctx context.Context, db *sql.DB, schema string, plan inbox.ReplayPlan) []string {
+func ReplayWarnings(ctx context.Context, db *sql.DB, schema string, plan inboxops.ReplayPlan) []string {
 	var consumers []string
 	for _, part := range plan.Parts {
 		if part.Refusal == "" {
@@ -23,7 +24,7 @@ func ReplayWarnings(ctx context.Context, db *sql.DB, schema string, plan inbox.R
 }
 
 // RetryWarnings names the consumers that may never take the events of a retry.
-func RetryWarnings(ctx context.Context, db *sql.DB, schema string, changes []inbox.Change) []string {
+func RetryWarnings(ctx context.Context, db *sql.DB, schema string, changes []inboxops.Change) []string {
 	var consumers []string
 	for _, change := range changes {
 		if change.Err == nil {
@@ -47,7 +48,7 @@ func warnOfUndeclared(ctx context.Context, db *sql.DB, schema string, consumers 
 }
 
 // CorrectionWarnings says which consumers do not get the effect of a correction, and which calls it repeats. ref names the original.
-func CorrectionWarnings(ctx context.Context, db *sql.DB, schema string, store *inbox.Store, ref inbox.Ref, c inbox.Corrected) (warnings []string, err error) {
+func CorrectionWarnings(ctx context.Context, db *sql.DB, schema string, store *inboxops.Store, ref inbox.Ref, c inboxops.Corrected) (warnings []string, err error) {
 	consumers, err := store.Consumers(ctx, ref.EventID)
 	if err != nil {
 		return nil, err

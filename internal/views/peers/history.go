@@ -8,9 +8,9 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/outbox"
@@ -20,7 +20,7 @@ import (
 type records struct {
 	written *outbox.EventDetail
 	calls   []calls.Call
-	inbox.Trace
+	inboxops.Trace
 }
 
 // histories returns the histories of the events that the database knows, in the order of ids. inspection.ReadHistory cannot do that
@@ -94,7 +94,7 @@ func scanWritten(scan postgres.Scan, of map[string]*records) error {
 }
 
 func scanReceived(scan postgres.Scan, of map[string]*records) error {
-	var d inbox.DeadLetter
+	var d inboxops.DeadLetter
 	err := scan(&d.EventID, &d.Consumer, &d.State, &d.Topic, &d.Partition, &d.Offset, &d.Attempts, &d.Deaths, &d.Replays,
 		&d.ErrorClass, &d.LastError, &d.Owner, &d.CorrectedBy, &d.ReplayID, &d.CreatedAt, &d.UpdatedAt, &d.Skip, &d.UnroutedType, &d.HandledBefore)
 	if err == nil {
@@ -105,7 +105,7 @@ func scanReceived(scan postgres.Scan, of map[string]*records) error {
 
 func scanDuplicate(scan postgres.Scan, of map[string]*records) error {
 	var id string
-	var d inbox.SuppressedDelivery
+	var d inboxops.SuppressedDelivery
 	err := scan(&id, &d.Consumer, &d.Kind, &d.Topic, &d.Partition, &d.Offset, &d.At)
 	if err == nil {
 		of[id].Duplicates = append(of[id].Duplicates, d)
@@ -114,7 +114,7 @@ func scanDuplicate(scan postgres.Scan, of map[string]*records) error {
 }
 
 func scanReplay(scan postgres.Scan, of map[string]*records) error {
-	var r inbox.TracedReplay
+	var r inboxops.TracedReplay
 	e := &r.Event
 	err := scan(&e.EventID, &e.Consumer, &r.ReplayID, &e.Result, &e.Detail, &e.At, &r.BeganAt, &r.By.Actor, &r.By.Reason)
 	if err == nil {
@@ -125,7 +125,7 @@ func scanReplay(scan postgres.Scan, of map[string]*records) error {
 
 func scanAudit(scan postgres.Scan, of map[string]*records) error {
 	var id string
-	var a inbox.AuditEntry
+	var a inboxops.AuditEntry
 	err := scan(&id, &a.At, &a.Actor, &a.Action, &a.Reason, (*[]byte)(&a.Detail))
 	if err == nil {
 		of[id].Audit = append(of[id].Audit, a)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
@@ -43,7 +43,7 @@ type Source struct {
 	db       *sql.DB
 	schema   string
 	operator *outbox.Operator
-	store    *inbox.Store
+	store    *inboxops.Store
 	ledger   *ledger.Ledger
 	cleaner  *retention.Cleaner // only reads the pace
 }
@@ -54,7 +54,7 @@ func NewSource(db *sql.DB, upkeep retention.Config) (*Source, error) {
 	s := &Source{db: db, schema: schema}
 	var errs [4]error
 	s.operator, errs[0] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
-	s.store, errs[1] = inbox.NewStore(db, inbox.Config{Schema: schema})
+	s.store, errs[1] = inboxops.NewStore(db, inboxops.Config{Schema: schema})
 	s.ledger, errs[2] = ledger.New(db, ledger.Config{Schema: schema}, nil)
 	s.cleaner, errs[3] = retention.NewCleaner(db, upkeep, nil)
 	return s, cmp.Or(errs[:]...)
@@ -120,8 +120,8 @@ func (s *Source) Backlogs(ctx context.Context, client *kgo.Client) ([]Concern, e
 
 // DeadLetters counts the dead letters by consumer and topic, the largest group first. more says that it has stopped counting. It is
 // cheaper than inbox.Store.Groups, and a relay's rights suffice.
-func DeadLetters(ctx context.Context, db postgres.Querier, schema string) (groups []inbox.Group, more bool, err error) {
-	groups, err = postgres.Collect(ctx, db, func(g *inbox.Group) []any { return []any{&g.Consumer, &g.Topic, &g.Count, &g.Oldest, &more} },
+func DeadLetters(ctx context.Context, db postgres.Querier, schema string) (groups []inboxops.Group, more bool, err error) {
+	groups, err = postgres.Collect(ctx, db, func(g *inboxops.Group) []any { return []any{&g.Consumer, &g.Topic, &g.Count, &g.Oldest, &more} },
 		postgres.Statement(deadSQL, schema), maxDead)
 	if err != nil {
 		return nil, false, fmt.Errorf("count dead letters: %w", err)

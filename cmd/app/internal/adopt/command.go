@@ -22,7 +22,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
@@ -145,7 +145,7 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	if f.consumer != "" {
 		foreign = []string{"table", "plain-tables", "offsets-table", "plain-topic", "key", "allow-key-change", "lock-timeout", "wait"}
 		remedy = "does not go with --consumer: adopt a table and a consumer in separate commands"
-		errs = append(errs, inbox.ValidateConsumer(f.consumer))
+		errs = append(errs, roster.ValidateConsumer(f.consumer))
 		if len(f.topics) != 1 {
 			errs = append(errs, errors.New("--consumer needs exactly one --topic"))
 		}

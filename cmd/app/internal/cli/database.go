@@ -9,15 +9,15 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 )
 
 // database is the open database of a command on events, with its inbox and its settings.
 type database struct {
 	db     *sql.DB
-	store  *inbox.Store
+	store  *inboxops.Store
 	config config.Config
 	app    *app
 }
@@ -28,7 +28,7 @@ func (a *app) onDatabase(f func(ctx context.Context, d database, args []string) 
 		a.Resume = "Run the command again. It changes everything or nothing."
 		n := command.Need{Postgres: true, Tables: true}
 		return a.WithDatabase(cmd, n, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
-			store, err := inbox.NewStore(db, inbox.Config{Schema: c.Schema})
+			store, err := inboxops.NewStore(db, inboxops.Config{Schema: c.Schema})
 			if err != nil {
 				return err
 			}

@@ -21,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
@@ -99,7 +100,7 @@ func nextStep(cmd *cobra.Command, err error) string {
 		return "\nNothing was changed. Count again with --dry-run."
 	case errors.Is(err, outbox.ErrNotPaused):
 		return "\nSee what is paused with: millrace outbox stats"
-	case errors.Is(err, inbox.ErrNotPaused):
+	case errors.Is(err, inboxops.ErrNotPaused):
 		return "\nSee what is paused with: millrace consumer paused"
 	case errors.Is(err, outbox.ErrNotFound) && strings.Contains(cmd.Use, "EVENT_ID"): // the error of a missing job or finding matches too
 		return "\nFind event ids with: millrace event search\nFor an event of another producer, use: millrace event trace"
@@ -231,10 +232,10 @@ func exitCode(err error) int {
 		return codeTrouble
 	case is(ErrPartly, ledger.ErrStopped, ledger.ErrCancelled, stuck.ErrNotObeyed):
 		return codePartly
-	case is(ErrNotFound, inbox.ErrNotFound, inbox.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledger.ErrNotFound):
+	case is(ErrNotFound, inbox.ErrNotFound, inboxops.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledger.ErrNotFound):
 		return codeNotFound
-	case is(ErrConflict, inbox.ErrNotDead, inbox.ErrNotOpen, inbox.ErrNotParked, inbox.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inbox.ErrNotStopped,
-		inbox.ErrPaused, job.ErrHalted, inbox.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
+	case is(ErrConflict, inbox.ErrNotDead, inboxops.ErrNotOpen, inboxops.ErrNotParked, inboxops.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inboxops.ErrNotStopped,
+		inboxops.ErrPaused, job.ErrHalted, inboxops.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
 		outbox.ErrCarrier, carriers.ErrObstacles, carriers.ErrBrokerStays,
 		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
 		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,

@@ -9,7 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/inboxops"
 )
 
 // pausesSince is the migration that adds pauses. These commands need no later one, because an upgrade can need a pause.
@@ -31,14 +32,14 @@ try a fix on the dead letters first.
 Pause and resume also work before "migrate up".
 
 Exit code 6: already paused.`,
-		}, (*inbox.Store).Pause),
+		}, (*inboxops.Store).Pause),
 		c.newPausing(&cobra.Command{
 			Use:   "resume NAME",
 			Short: "Let a paused consumer continue",
 			Long: `Ends the pause of a consumer. The waiting events are handled in order.
 
 Exit code 5: not paused.`,
-		}, (*inbox.Store).Resume),
+		}, (*inboxops.Store).Resume),
 		c.newPauses())
 }
 
@@ -48,14 +49,14 @@ type pauseReport struct {
 	DryRun   bool   `json:"dry_run"`
 }
 
-func (c Commands) newPausing(cmd *cobra.Command, do func(*inbox.Store, context.Context, string, inbox.By, bool) error) *cobra.Command {
+func (c Commands) newPausing(cmd *cobra.Command, do func(*inboxops.Store, context.Context, string, inboxops.By, bool) error) *cobra.Command {
 	cmd.Args = command.ExactArgs(1)
 	flags := c.defineChange(cmd)
 	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {
-		if err := inbox.ValidateConsumer(args[0]); err != nil {
+		if err := roster.ValidateConsumer(args[0]); err != nil {
 			return command.Usage(err)
 		}
-		store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+		store, err := inboxops.NewStore(db, inboxops.Config{Schema: schema})
 		if err != nil {
 			return err
 		}
@@ -90,7 +91,7 @@ type pausesReport struct {
 func (c Commands) newPauses() *cobra.Command {
 	cmd := &cobra.Command{Use: "paused", Short: "List the paused consumers", Args: command.NoArgs}
 	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, _ []string) error {
-		store, err := inbox.NewStore(db, inbox.Config{Schema: schema})
+		store, err := inboxops.NewStore(db, inboxops.Config{Schema: schema})
 		if err != nil {
 			return err
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/internal/views/setup"
@@ -80,7 +80,7 @@ func (c *Config) setDefaults() {
 	if len(c.For) == 0 {
 		c.For = []string{ForRelay}
 	}
-	c.Window.Dedup = cmp.Or(c.Window.Dedup, inbox.DefaultDedupWindow)
+	c.Window.Dedup = cmp.Or(c.Window.Dedup, inboxops.DefaultDedupWindow)
 	c.LongTransaction = cmp.Or(c.LongTransaction, 5*time.Minute)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	c.Publisher.Compression = cmp.Or(c.Publisher.Compression, kafka.CompressionNone)

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/measure"
 )

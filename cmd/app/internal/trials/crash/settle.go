@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -210,11 +211,11 @@ var by = inbox.By{Actor: "lab", Reason: "the cause was fixed"}
 
 // replay replays the consumer's dead letters one by one.
 func (w *worker) replay(ctx context.Context) error {
-	store, err := inbox.NewStore(w.db, inbox.Config{Schema: w.Schema})
+	store, err := inboxops.NewStore(w.db, inboxops.Config{Schema: w.Schema})
 	if err != nil {
 		return err
 	}
-	dead, err := store.List(ctx, inbox.Filter{Consumer: w.Group, Limit: inbox.MaxPage})
+	dead, err := store.List(ctx, inboxops.Filter{Consumer: w.Group, Limit: inboxops.MaxPage})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/millrace-go/millrace/examples/orders"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inboxops"
 )
 
 // patience is how long the demo waits without progress before it judges the result.
@@ -86,11 +87,11 @@ func (d *run) effects(ctx context.Context) (n int, err error) {
 
 // repair acts as an operator: it lists the dead letters, fixes their cause and replays them.
 func (d *run) repair(ctx context.Context, poison []orders.Changed, due int) error {
-	store, err := inbox.NewStore(d.db, inbox.Config{Schema: d.config.Schema})
+	store, err := inboxops.NewStore(d.db, inboxops.Config{Schema: d.config.Schema})
 	if err != nil {
 		return err
 	}
-	dead, err := store.List(ctx, inbox.Filter{Consumer: d.config.Consumers.Projection, Limit: inbox.MaxPage})
+	dead, err := store.List(ctx, inboxops.Filter{Consumer: d.config.Consumers.Projection, Limit: inboxops.MaxPage})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,94 @@
+package inbox
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/inboxops"
+)
+
+// Show returns one consumer's whole row for an event, in any state. It returns ErrNotFound if there is no row.
+func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter, error) {
+	d, err := s.operations.Show(ctx, consumer, eventID)
+	return DeadLetter(d), err
+}
+
+// DeadLetter is an inbox row as Store.Show returns it. Despite the name, the event can be in any state.
+type DeadLetter struct {
+	Consumer string
+	EventID  string // identifies the row; Headers has the record's own event_id, if any
+	State    string // "dead", "parked" or "blocked"; from Show also "done", "superseded" and "discarded"
+
+	Topic      string
+	Partition  *int32
+	Offset     *int64
+	RecordTime *time.Time
+
+	// These fields hold the event's content, which is removed once the event is done. A listing omits Payload and Headers.
+	Key          []byte // nil if the event has no key
+	Payload      []byte // nil for a tombstone
+	PayloadBytes int64
+	Headers      map[string]string
+
+	Attempts int
+	Deaths   int // how often the event has become a dead letter
+	Replays  int
+	DueAt    *time.Time // when a parked event is tried next
+	// Running means that a process has claimed the parked event, and has been alive in the last minute. DueAt is then the end of that claim.
+	Running bool
+
+	ErrorClass string // one of the Class constants
+	FirstError string
+	LastError  string
+	Stack      string // a listing leaves it out
+
+	// Each of these fields is empty if it does not apply.
+	Fingerprint string // identifies the kind of the last error, and is the same for all events that failed alike
+	Owner       string // the person or team that repairs the event
+	CorrectedBy string // the event_id that took the place of a superseded event
+	ReplayID    string // the latest replay that has released the event
+
+	// Only Show sets these two. Skip is SkipOpen or SkipDismissed for a skipped event, and otherwise empty. UnroutedType is the type
+	// of an event that a process had no route for: the event was skipped, or left to another process.
+	Skip, UnroutedType string
+
+	// Rounds counts the finished rounds since the event was parked or last replayed. It includes those that event.RetryAfter ended,
+	// which add nothing to Attempts. Only Show sets it.
+	Rounds int
+
+	CreatedAt time.Time
+	UpdatedAt time.Time
+	// HandledBefore is when the event last took effect before a refill gave it to the consumer again, or nil. Only a trace sets it.
+	HandledBefore *time.Time
+
+	// EventType and Tenant come from the headers, as in Filter.
+	EventType, Tenant string
+}
+
+// The values of DeadLetter.Skip. The row of a skipped event has the state "done", although no handler has run.
+const (
+	SkipOpen      = "open"      // a refill can still deliver the event
+	SkipDismissed = "dismissed" // an operator has given it up
+)
+
+// PayloadDiff describes how two payloads differ. If both are JSON, it lists the changed values. Otherwise it has only the sizes
+// and the first differing byte.
+type PayloadDiff struct {
+	Differences []PayloadDifference `json:"differences"` // nil unless both are JSON; the first 1000
+	OldBytes    int                 `json:"old_bytes"`
+	NewBytes    int                 `json:"new_bytes"`
+	FirstByte   int                 `json:"first_byte"` // the offset of the first byte that differs, -1 = none does
+}
+
+// PayloadDifference is a value that was added, removed or changed.
+type PayloadDifference = struct {
+	Path string          `json:"path"`          // JSON Pointer, "" = the whole document
+	Old  json.RawMessage `json:"old,omitempty"` // nil = was not there
+	New  json.RawMessage `json:"new,omitempty"` // nil = is gone
+}
+
+// DiffPayloads compares two payloads. JSON numbers differ when they are written differently.
+func DiffPayloads(old, changed []byte) PayloadDiff {
+	return PayloadDiff(inboxops.DiffPayloads(old, changed))
+}

@@ -1,0 +1,10 @@
+// Package inboxops is what an operator does with the inbox: list, replay, correct, discard, refill and pause.
+//
+// The command, the console, the ledger and the views call it. The public package inbox shows users a part of it. It builds on the
+// engine, internal/inbox, whose package comment defines the terms. The engine does not know this package.
+//
+//	store, err := inboxops.NewStore(db, inboxops.Config{})
+//	dead, err := store.List(ctx, inboxops.Filter{Consumer: "billing"})
+//
+// Begin with dead_letters.go. replay.go explains replays, and refill.go explains refills. The longer statements are in sql/.
+package inboxops

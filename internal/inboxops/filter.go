@@ -1,0 +1,207 @@
+package inboxops
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/consumer/errortext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+var (
+	//go:embed sql/filter.sql
+	filterSQL string
+	//go:embed sql/errors.sql
+	errorsSQL string
+)
+
+// maxErrorFilter limits Filter.Error and Filter.Pattern, in bytes.
+const maxErrorFilter = 16 << 10
+
+// StateWaiting is a value of Filter.State that selects both parked and blocked events. No row has this state.
+const StateWaiting = "waiting"
+
+// Filter picks events that did not take effect. An empty field matches everything.
+type Filter struct {
+	// State is StateDead, the default, StateParked, StateBlocked or StateWaiting. Replays accept only StateDead.
+	State      string
+	Consumer   string
+	Topic      string
+	EventID    string
+	ErrorClass string
+	// Fingerprint selects events that failed in the same way; see Group. NoFingerprint selects events without a fingerprint.
+	Fingerprint string
+	Owner       string
+	// Since selects events that last became dead, parked or blocked at this time or later.
+	Since time.Time
+
+	// After continues a listing: set it to the Cursor of the last event you read. The zero value starts at the oldest event.
+	After Cursor
+	// Limit is the page size, at most MaxPage. The default is 100.
+	Limit int
+
+	// Until selects events that last became dead, parked or blocked at this time or earlier.
+	Until time.Time
+	// EventType selects by the metadata "event_type". For an event without it, the metadata "name" of package cqrs counts.
+	EventType string
+	// Error selects events whose last error contains this text. Case matters, and "…" stands for any text.
+	Error string
+	// Pattern is like Error, but must match the whole error. See ErrorCount.
+	Pattern string
+	// Tenant selects by the metadata tenant.
+	Tenant string
+	// Key selects by the bytes of the record key.
+	Key string
+}
+
+func (f *Filter) setDefaults() {
+	f.State = cmp.Or(f.State, inbox.StateDead)
+	f.Limit = cmp.Or(f.Limit, 100)
+}
+
+// Validate returns an error that names every invalid field.
+func (f Filter) Validate() error {
+	f.setDefaults()
+	var errs []error
+	if !isOpen(f.State) && f.State != StateWaiting {
+		errs = append(errs, fmt.Errorf("State %q is none of dead, parked, blocked and waiting", f.State))
+	}
+	if f.Limit < 0 || f.Limit > MaxPage {
+		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxPage))
+	}
+	if !f.Until.IsZero() && f.Until.Before(f.Since) {
+		errs = append(errs, errors.New("Until is before Since"))
+	}
+	if max(len(f.Error), len(f.Pattern)) > maxErrorFilter {
+		errs = append(errs, fmt.Errorf("Error or Pattern has more than %d bytes", maxErrorFilter))
+	}
+	errs = append(errs, postgres.ValidateTexts(map[string]string{
+		"Consumer": f.Consumer, "Topic": f.Topic, "EventID": f.EventID, "ErrorClass": f.ErrorClass, "Fingerprint": f.Fingerprint,
+		"Owner": f.Owner, "EventType": f.EventType, "Tenant": f.Tenant, "Error": f.Error, "Pattern": f.Pattern,
+		"After.Consumer": f.After.Consumer, "After.EventID": f.After.EventID,
+	}))
+	return errors.Join(errs...)
+}
+
+// arguments returns $1 to $11, the parameters of filter.sql.
+func (f Filter) arguments() []any {
+	var until, key any // nil becomes NULL, which matches everything
+	if !f.Until.IsZero() {
+		until = f.Until
+	}
+	if f.Key != "" {
+		key = []byte(f.Key)
+	}
+	patterns := []string{} // for LIKE; errortext.Like escapes a text, and turns each "…" into %
+	if f.Error != "" {
+		patterns = append(patterns, "%"+errortext.Like(f.Error)+"%")
+	}
+	if f.Pattern != "" {
+		patterns = append(patterns, errortext.Like(f.Pattern))
+	}
+	typeAndTenant := pq.Array([]string{f.EventType, f.Tenant})
+	return []any{
+		f.Consumer, f.Topic, f.EventID, f.ErrorClass, f.Fingerprint, f.Owner, typeAndTenant, key, pq.Array(patterns), f.Since, until,
+	}
+}
+
+// selectedStates returns the states of the rows that a value of Filter.State selects.
+func selectedStates(state string) []string {
+	if state == StateWaiting {
+		return []string{inbox.StateParked, inbox.StateBlocked}
+	}
+	return []string{state}
+}
+
+// filtered returns the statement for a template that has {{filter}}, the conditions of filter.sql, and perhaps {{state}}. The
+// states are written into the text, because a plan for a parameter could not use the partial index of a state.
+func (s *Store) filtered(template, state string) string {
+	var literals []string
+	for _, one := range selectedStates(state) {
+		literals = append(literals, pq.QuoteLiteral(one))
+	}
+	states := strings.Join(literals, ", ")
+	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", states).Replace(s.SQL(template))
+}
+
+// ErrorCount counts the events of one Group that have the same last error.
+type ErrorCount struct {
+	Consumer    string `json:"consumer"`
+	Topic       string `json:"topic"`
+	Fingerprint string `json:"fingerprint"`
+	// Pattern is the error's text, with "…" for each part that has many values, such as an id. Use it as Filter.Pattern.
+	Pattern string `json:"pattern"`
+	Count   int64  `json:"count"`
+}
+
+// Errors counts the distinct last errors of the selected events, the most frequent first. It tells "HTTP 503" from "HTTP 402", which
+// have one fingerprint. It reads the error of every selected event.
+func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, error) {
+	selection.Filter.setDefaults()
+	if err := selection.Validate(); err != nil {
+		return nil, fmt.Errorf("inbox: errors: %w", err)
+	}
+	counts, err := s.countErrors(ctx, s.filtered(errorsSQL, selection.Filter.State), selection.arguments())
+	if err != nil {
+		return nil, fmt.Errorf("inbox: errors: %w", err)
+	}
+	return counts, nil
+}
+
+// countErrors counts the errors of each group by their pattern, the most frequent first. The statement must return consumer, topic,
+// fingerprint and last error for each event.
+func (s *Store) countErrors(ctx context.Context, statement string, args []any) ([]ErrorCount, error) {
+	var (
+		group ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
+		text  string
+	)
+	tallies := map[ErrorCount]*errortext.Tally{} // a Tally merges texts that differ only in parts such as ids
+	columns := []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
+	err := postgres.Each(ctx, s.db, statement, args, func(scan postgres.Scan) error {
+		if err := scan(columns...); err != nil {
+			return err
+		}
+		tally := tallies[group]
+		if tally == nil {
+			tally = &errortext.Tally{}
+			tallies[group] = tally
+		}
+		tally.Add(text)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	counts := []ErrorCount{}
+	for count, tally := range tallies {
+		for pattern, n := range tally.Patterns() {
+			count.Pattern, count.Count = pattern, n
+			counts = append(counts, count)
+		}
+	}
+	slices.SortFunc(counts, func(a, b ErrorCount) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Pattern, b.Pattern),
+			cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Fingerprint, b.Fingerprint))
+	})
+	return counts, nil
+}
+
+// Errors returns the group's part of a result of Store.Errors.
+func (g Group) Errors(counts []ErrorCount) []ErrorCount {
+	own := []ErrorCount{}
+	for _, c := range counts {
+		if c.Fingerprint == g.Fingerprint && c.Consumer == g.Consumer && c.Topic == g.Topic {
+			own = append(own, c)
+		}
+	}
+	return own
+}
