@@ -1,5 +1,5 @@
 // Command shards is a shop whose tenants are split between two databases, east and west, and a billing service that reads both.
-// docs/production/capacity.md explains it.
+// README.md in this folder explains it.
 //
 // Start it three times, as "shards east", "shards west" and "shards billing". Each reads its own DATABASE_URL, and KAFKA_BROKERS.
 // East and west also read BILLING_DATABASE_URL. Migrate the three databases and create the topics orders.east and orders.west first,
