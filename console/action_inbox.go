@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/inboxops"
@@ -284,7 +285,7 @@ func (c *console) warnOfCorrection(ctx context.Context, ch *change, ref inbox.Re
 
 // askVersion sets the correction's version. It proposes "next" only if outbox.NextVersion counts the aggregate. Any other writer would
 // use that number again, which the outbox refuses for the same topic and event type.
-func (c *console) askVersion(ctx context.Context, ch *change, e *outbox.EventDetail, correction *inboxops.Correction) (string, error) {
+func (c *console) askVersion(ctx context.Context, ch *change, e *outboxdb.EventDetail, correction *inboxops.Correction) (string, error) {
 	var counted bool
 	if err := c.read(ctx, func(r *reader) {
 		r.Row(ctx, versionedSQL, []any{e.AggregateType, e.AggregateID, e.AggregateVersion}, &counted)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/timers"
@@ -22,7 +23,7 @@ type outboxPage struct {
 	Flow     verdict.Flow
 	Concerns []verdict.Concern // why nothing is sent, or when a backlog will be gone
 	Topics   []topic
-	Parked   []outbox.ParkedEvent
+	Parked   []outboxdb.ParkedEvent
 	Next     string
 	Timers   []timers.Timer
 	Series   []timers.Series
@@ -50,7 +51,7 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 		return err
 	}
 	v, err := shared(ctx, c, p, fmt.Sprintf("outbox %#v", filter), briefly, func(ctx context.Context) (v outboxPage, err error) {
-		if v.Parked, err = c.operator.List(ctx, filter); err != nil {
+		if v.Parked, err = outboxdb.NewReader(c.db, c.config.Schema).List(ctx, outboxdb.Filter(filter)); err != nil {
 			return v, err
 		}
 		if v.Timers, err = timers.List(ctx, c.db, c.config.Schema, timers.Filter{}, previewRows); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -311,7 +312,7 @@ func TestAnEventThatIsNeverDueHoldsUpNothing(t *testing.T) {
 	run(t, db, wire, quick())
 	isParked(t, db, "never", "scheduled")
 	eventually(t, func() bool { return receipts(t, db) == 2 }, "others wait for it")
-	shown, err := operator(t, db).Show(t.Context(), "never", false)
+	shown, err := outboxdb.NewReader(db, "").Show(t.Context(), "never", false)
 	require.NoError(t, err)
 	require.NotNil(t, shown.Parked.DueAt)
 	require.NotContains(t, wire.ids(), "never")

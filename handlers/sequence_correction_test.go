@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -46,9 +47,7 @@ func TestTheVersionOfASkippedCorrectionIsNoGap(t *testing.T) {
 		Version: func(context.Context, *sql.Tx, string, string) (int64, error) { return 2, nil },
 	}, publisher, inboxops.By{Actor: "ann", Reason: "typing error"})
 	require.NoError(t, err)
-	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{})
-	require.NoError(t, err)
-	written, err := operator.Show(t.Context(), "v2", true)
+	written, err := outboxdb.NewReader(db, "").Show(t.Context(), "v2", true)
 	require.NoError(t, err)
 	correction := message.NewMessage("v2", written.Payload)
 	correction.Metadata = written.Metadata

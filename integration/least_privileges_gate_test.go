@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
@@ -147,13 +148,19 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 	require.NoError(t, o.Pause(t.Context(), pause, false))
 	require.NoError(t, o.Resume(t.Context(), pause, false))
 	for name, look := range map[string]func() error{
-		"held":   func() error { _, err := o.Held(t.Context()); return err },
-		"list":   func() error { _, err := o.List(t.Context(), outbox.ParkedFilter{}); return err },
+		"held": func() error { _, err := o.Held(t.Context()); return err },
+		"list": func() error {
+			_, err := outboxdb.NewReader(operator.db, "").List(t.Context(), outboxdb.Filter{})
+			return err
+		},
 		"paused": func() error { _, err := o.Paused(t.Context()); return err },
-		"relays": func() error { _, err := o.Relays(t.Context()); return err },
-		"shards": func() error { _, err := o.Shards(t.Context()); return err },
-		"show":   func() error { _, err := o.Show(t.Context(), "a-v1", true); return err },
-		"stats":  func() error { _, err := o.Stats(t.Context()); return err },
+		"relays": func() error { _, err := outboxdb.NewReader(operator.db, "").Relays(t.Context()); return err },
+		"shards": func() error { _, err := outboxdb.NewReader(operator.db, "").Shards(t.Context()); return err },
+		"show": func() error {
+			_, err := outboxdb.NewReader(operator.db, "").Show(t.Context(), "a-v1", true)
+			return err
+		},
+		"stats": func() error { _, err := o.Stats(t.Context()); return err },
 	} {
 		require.NoError(t, look(), name)
 	}
@@ -165,7 +172,7 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 	require.NoError(t, err)
 	_, err = relay.RunOnce(t.Context(), 10, func(*message.Message) error { return nil })
 	require.NoError(t, err)
-	detail, err := o.Show(t.Context(), "c-v1", false)
+	detail, err := outboxdb.NewReader(operator.db, "").Show(t.Context(), "c-v1", false)
 	require.NoError(t, err)
 	require.Equal(t, "discarded", detail.State)
 	s.nothingDenied()

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -40,7 +41,7 @@ func TestARowThatCannotBeReadHoldsUpNothing(t *testing.T) {
 	s.await(func() bool { return s.pending() == 1 })
 	s.requireSent(ids)
 	s.await(func() bool { return slices.Equal(s.states(), []string{"bad-v1 quarantined"}) })
-	shown, err := s.operator().Show(context.Background(), "bad-v1", false)
+	shown, err := outboxdb.NewReader(s.db, "").Show(context.Background(), "bad-v1", false)
 	require.NoError(t, err)
 	require.NotNil(t, shown.Parked)
 	require.Equal(t, []any{"decode", 2}, []any{shown.Parked.Stage, shown.Parked.Attempts})

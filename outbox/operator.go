@@ -10,6 +10,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -21,7 +22,7 @@ const operatorControlSQL = `update {{schema}}.outbox_control set version = versi
 
 var (
 	// ErrNotFound means that there is no such event in the outbox.
-	ErrNotFound = sentinel.New(sentinel.NotFound, "no such event")
+	ErrNotFound = outboxdb.ErrNotFound
 
 	// ErrNotParked means that the event is not parked. It was sent, or no relay has had a reason to park it.
 	ErrNotParked = errors.New("not parked")
@@ -40,7 +41,7 @@ var (
 	ErrNotPaused = errors.New("not paused")
 )
 
-// Operator shows what is in the outbox and changes what relays do with it. It never changes an event's row in the outbox table.
+// Operator counts the outbox's events and changes what relays do with them. It never changes an event's row in the outbox table.
 //
 // Each change commits together with its audit entry and raises outbox_control.version, which tells the relays to read again. If you
 // change a parked event while a relay is working on it, your change wins, unless the relay has already sent the event.
@@ -53,6 +54,7 @@ var (
 type Operator struct {
 	db     *sql.DB
 	config OperatorConfig
+	reader outboxdb.Reader
 }
 
 // OperatorConfig configures an Operator. The zero value reads the default schema and cannot change anything.
@@ -88,21 +90,7 @@ func NewOperator(db *sql.DB, config OperatorConfig) (*Operator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("outbox: operator: %w", err)
 	}
-	return &Operator{db: db, config: config}, nil
-}
-
-// operatorRows reads all rows of a statement.
-func operatorRows[T any](ctx context.Context, db postgres.Querier, statement string, scan func(postgres.Scan) (T, error), args ...any) ([]T, error) {
-	list := []T{}
-	err := postgres.Each(ctx, db, statement, args, func(columns postgres.Scan) error {
-		row, err := scan(columns)
-		list = append(list, row)
-		return err
-	})
-	if err != nil {
-		return nil, explain(err)
-	}
-	return list, nil
+	return &Operator{db: db, config: config, reader: outboxdb.NewReader(db, config.Schema)}, nil
 }
 
 // uncompiled runs f in a transaction without JIT compilation, which takes longer than the operator's large statements themselves.
@@ -132,9 +120,9 @@ func (o *Operator) audit(ctx context.Context, tx *sql.Tx, action, reason string,
 		return err
 	}
 	if _, err := tx.ExecContext(ctx, o.sql(operatorAuditSQL), o.config.Actor, "outbox."+action, reason, string(list)); err != nil {
-		return explain(err)
+		return outboxdb.Explain(err)
 	}
-	return explain(postgres.OnlyRow(ctx, tx, operatorControlSQL, o.config.Schema, "outbox_control"))
+	return outboxdb.Explain(postgres.OnlyRow(ctx, tx, operatorControlSQL, o.config.Schema, "outbox_control"))
 }
 
 // changeControl makes and audits a change that applies to all relays. A dry run makes the change and rolls it back.
@@ -165,5 +153,5 @@ func changedOne(result sql.Result, err error, of string, nothing error) error {
 	if err == nil && n == 0 {
 		return fmt.Errorf("%s: %w", of, nothing)
 	}
-	return explain(err)
+	return outboxdb.Explain(err)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -26,7 +27,7 @@ const operatorLockSQL = `select from {{schema}}.outbox_parked where event_id = a
 
 // Operation selects the parked events to change and gives the reason.
 type Operation struct {
-	// EventIDs names the events, at most MaxParked. An event that cannot be changed has an error in its Change. If EventIDs is
+	// EventIDs names the events, at most 10,000. An event that cannot be changed has an error in its Change. If EventIDs is
 	// nil, Matching selects the events, and those that cannot be changed stay as they are.
 	EventIDs []string
 	Matching ParkedFilter
@@ -51,8 +52,8 @@ func (op Operation) validate(actor string) error {
 	if !postgres.IsText(op.Reason) {
 		errs = append(errs, errors.New("Reason has a NUL byte or invalid UTF-8"))
 	}
-	if len(op.EventIDs) > MaxParked {
-		errs = append(errs, fmt.Errorf("EventIDs are more than %d", MaxParked))
+	if len(op.EventIDs) > outboxdb.MaxParked {
+		errs = append(errs, fmt.Errorf("EventIDs are more than %d", outboxdb.MaxParked))
 	}
 	return errors.Join(errs...)
 }
@@ -83,8 +84,8 @@ type Difference struct {
 
 // operatorTarget is a parked event before and after an operation.
 type operatorTarget struct {
-	event         storedEvent
-	before, after ParkedEvent
+	event         outboxdb.Event
+	before, after outboxdb.ParkedEvent
 	dueNow        bool
 	pending       bool // it has no parked row, so only its relay can change it
 }
@@ -103,10 +104,10 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 		return nil, err
 	}
 	ids := distinctStorable(op.EventIDs)
-	filter := ParkedFilter{Limit: MaxParked}
+	filter := ParkedFilter{Limit: outboxdb.MaxParked}
 	if op.EventIDs == nil {
 		filter = op.Matching
-		filter.Limit = cmp.Or(filter.Limit, MaxParked+1)
+		filter.Limit = cmp.Or(filter.Limit, outboxdb.MaxParked+1)
 		if ids, err = o.matching(ctx, filter); err != nil {
 			return nil, err
 		}
@@ -134,7 +135,7 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 	}
 	err = readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, o.sql(operatorLockSQL), pq.Array(ids)); err != nil {
-			return explain(err)
+			return outboxdb.Explain(err)
 		}
 		targets, err := decideAll(tx) // only after locking: the previous holder may have changed the events
 		if err != nil || len(targets) == 0 {
@@ -147,9 +148,9 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 
 // matching returns the ids of the events that match the filter, without locking them.
 func (o *Operator) matching(ctx context.Context, filter ParkedFilter) ([]string, error) {
-	parked, err := o.parked(ctx, o.db, nil, filter)
-	if err == nil && len(parked) > MaxParked {
-		err = fmt.Errorf("more than %d events match: narrow it down, or set a limit", MaxParked)
+	parked, err := o.reader.Parked(ctx, o.db, nil, outboxdb.Filter(filter))
+	if err == nil && len(parked) > outboxdb.MaxParked {
+		err = fmt.Errorf("more than %d events match: narrow it down, or set a limit", outboxdb.MaxParked)
 	}
 	ids := make([]string, len(parked))
 	for n := range parked {
@@ -163,11 +164,11 @@ func (o *Operator) matching(ctx context.Context, filter ParkedFilter) ([]string,
 func (o *Operator) decide(
 	ctx context.Context, db postgres.Querier, ids []string, filter ParkedFilter, pending bool, decide func(*operatorTarget) error,
 ) (targets []operatorTarget, changes []Change, err error) {
-	parked, err := o.parked(ctx, db, ids, filter)
+	parked, err := o.reader.Parked(ctx, db, ids, outboxdb.Filter(filter))
 	if err != nil {
 		return nil, nil, err
 	}
-	events, err := o.events(ctx, db, ids, false)
+	events, err := o.reader.Events(ctx, db, ids, false)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -190,7 +191,7 @@ func (o *Operator) decide(
 		changes = append(changes, change)
 	}
 	for id, e := range events { // those that are not parked
-		change := Change{EventID: id, State: e.state(), Err: fmt.Errorf("%w: it is %s", ErrNotParked, e.state())}
+		change := Change{EventID: id, State: e.State(), Err: fmt.Errorf("%w: it is %s", ErrNotParked, e.State())}
 		if pending {
 			change.Err = errTooLate
 		}
@@ -200,14 +201,14 @@ func (o *Operator) decide(
 }
 
 // withoutRow describes the events that are neither parked nor sent.
-func withoutRow(parked []ParkedEvent, events map[string]storedEvent) (list []ParkedEvent) {
+func withoutRow(parked []outboxdb.ParkedEvent, events map[string]outboxdb.Event) (list []outboxdb.ParkedEvent) {
 	others := maps.Clone(events)
 	for _, p := range parked {
 		delete(others, p.EventID)
 	}
 	for id, e := range others {
-		if e.receipt == nil {
-			list = append(list, ParkedEvent{EventID: id, Topic: e.Topic, State: e.state()})
+		if e.Receipt == nil {
+			list = append(list, outboxdb.ParkedEvent{EventID: id, Topic: e.Topic, State: e.State()})
 		}
 	}
 	return list
@@ -255,7 +256,7 @@ func (o *Operator) change(ctx context.Context, tx *sql.Tx, action, reason string
 	}
 	result, err := tx.ExecContext(ctx, o.sql(operatorChangeSQL), string(list))
 	if err != nil {
-		return explain(err)
+		return outboxdb.Explain(err)
 	}
 	if changed, err := result.RowsAffected(); err != nil || changed != int64(len(rows)) {
 		return errors.Join(err, fmt.Errorf("%d of %d locked events changed", changed, len(rows)))
@@ -318,16 +319,16 @@ func (t *operatorTarget) differences() ([]Difference, error) {
 	add("due_at", due(t.before.DueAt), dueAfter)
 	add("attempts", &attemptsBefore, &attemptsAfter)
 	add("owner", &t.before.Owner, &t.after.Owner)
-	topicBefore, topicAfter := t.before.destination(), t.after.destination()
+	topicBefore, topicAfter := t.before.Destination(), t.after.Destination()
 	add("topic", &topicBefore, &topicAfter)
 	if maps.EqualFunc(t.before.MetadataOverride, t.after.MetadataOverride, func(a, b *string) bool { return a == b }) {
 		return list, nil // so an event whose metadata cannot be decoded can be discarded
 	}
-	before, err := t.event.metadata(t.before.MetadataOverride)
+	before, err := t.event.MetadataWith(t.before.MetadataOverride)
 	if err != nil {
 		return nil, err
 	}
-	after, err := t.event.metadata(t.after.MetadataOverride)
+	after, err := t.event.MetadataWith(t.after.MetadataOverride)
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
@@ -71,7 +72,7 @@ func (o *Operator) requestDiscards(ctx context.Context, tx *sql.Tx, ids []string
 		return nil
 	}
 	_, err := tx.ExecContext(ctx, o.sql(operatorDiscardSQL), pq.Array(ids))
-	return explain(err)
+	return outboxdb.Explain(err)
 }
 
 // awaitOwners removes each event from open when it is discarded or sent.
@@ -93,21 +94,21 @@ func (o *Operator) lookAtDiscards(ctx context.Context, open map[string]*Change) 
 	for id := range open {
 		ids = append(ids, id)
 	}
-	discarded, err := o.parked(ctx, o.db, ids, ParkedFilter{State: engine.StateDiscarded, Limit: MaxParked})
+	discarded, err := o.reader.Parked(ctx, o.db, ids, outboxdb.Filter{State: engine.StateDiscarded, Limit: outboxdb.MaxParked})
 	if err != nil {
 		return false, err
 	}
 	for _, p := range discarded {
 		delete(open, p.EventID)
 	}
-	events, err := o.events(ctx, o.db, ids, false)
+	events, err := o.reader.Events(ctx, o.db, ids, false)
 	for id, e := range events {
 		switch c := open[id]; {
 		case c == nil:
-		case e.receipt != nil:
-			c.State, c.Differences, c.Err = e.state(), nil, errTooLate
+		case e.Receipt != nil:
+			c.State, c.Differences, c.Err = e.State(), nil, errTooLate
 			delete(open, id)
-		case e.live:
+		case e.Live:
 			owned = true
 		}
 	}

@@ -107,7 +107,7 @@ func (o *Operator) Retry(ctx context.Context, op Operation) ([]Change, error) {
 func (t *operatorTarget) retry() error {
 	switch t.before.State {
 	case engine.StateBlocked:
-		return fmt.Errorf("%w: it is blocked: %s", ErrWrongState, t.before.waitsFor())
+		return fmt.Errorf("%w: it is blocked: %s", ErrWrongState, t.before.Obstacle())
 	case engine.StateDiscarded:
 		return fmt.Errorf("%w: it is discarded, which is final", ErrWrongState)
 	}
@@ -121,7 +121,7 @@ func (o *Operator) Skip(ctx context.Context, op Operation) ([]Change, error) {
 	return o.operate(ctx, "skip", op, func(t *operatorTarget) error {
 		switch {
 		case t.before.State == engine.StateBlocked:
-			return fmt.Errorf("%w: it is blocked, so others do not wait for it: %s", ErrWrongState, t.before.waitsFor())
+			return fmt.Errorf("%w: it is blocked, so others do not wait for it: %s", ErrWrongState, t.before.Obstacle())
 		case !t.before.Blocks:
 			return fmt.Errorf("%w: it is %s and nothing waits for it: there is nothing to skip", ErrWrongState, t.before.State)
 		}

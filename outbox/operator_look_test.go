@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -52,7 +53,6 @@ func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
 func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "a1", "a2", "a3")
 		keyed(t, db, "b", "b1")
 		write(t, db, func(p *outbox.Publisher) error { return p.Publish("mails", named("m1")) })
@@ -63,7 +63,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		park(t, db, "m1", "scheduled", false)
 		testkit.Exec(t, db, "update millrace.outbox_parked set owner = 'bob', error_class = 'permanent', created_at = created_at - interval '1 hour' where event_id = 'b1'")
 		list := func(filter outbox.ParkedFilter) (ids []string) {
-			page, err := o.List(t.Context(), filter)
+			page, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
 			require.NoError(t, err)
 			for _, p := range page {
 				ids = append(ids, p.EventID)
@@ -77,15 +77,15 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{Owner: "bob"}))
 		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{ErrorClass: "permanent"}))
 		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{OlderThan: time.Minute}))
-		page, err := o.List(t.Context(), outbox.ParkedFilter{Limit: 2})
+		page, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter{Limit: 2})
 		require.NoError(t, err)
 		require.Equal(t, "a1", page[0].EventID)
 		require.EqualValues(t, 2, page[0].Followers)
 		require.Equal(t, "a1", page[1].WaitsFor)
 		require.Zero(t, page[1].Followers)
 		require.Equal(t, []string{"a3", "b1"}, list(outbox.ParkedFilter{Limit: 2, After: page[1].Entry}))
-		for _, filter := range []outbox.ParkedFilter{{State: "sent"}, {Limit: -1}, {Limit: outbox.MaxParked + 1}, {AggregateID: "a"}, {Topic: "\x00"}, {OlderThan: -1}} {
-			_, err := o.List(t.Context(), filter)
+		for _, filter := range []outbox.ParkedFilter{{State: "sent"}, {Limit: -1}, {Limit: outboxdb.MaxParked + 1}, {AggregateID: "a"}, {Topic: "\x00"}, {OlderThan: -1}} {
+			_, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
 			require.Error(t, err)
 		}
 	})
@@ -94,13 +94,12 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 func TestOperatorShowsOneEventInEveryState(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		o := newOperator(t, db, "ann")
 		keyed(t, db, "a", "a1", "a2", "a3", "sent", "pending")
 		park(t, db, "a1", "quarantined", true)
 		park(t, db, "a2", "blocked", true)
 		park(t, db, "a3", "blocked", true)
 		receipt(t, db, "sent")
-		d, err := o.Show(t.Context(), "a2", false)
+		d, err := outboxdb.NewReader(db, "").Show(t.Context(), "a2", false)
 		require.NoError(t, err)
 		require.Equal(t, "blocked", d.State)
 		require.Equal(t, "a1", d.Parked.WaitsFor)
@@ -109,26 +108,26 @@ func TestOperatorShowsOneEventInEveryState(t *testing.T) {
 		require.Equal(t, "a2", d.Metadata[event.IDKey])
 		require.EqualValues(t, 2, *d.PayloadBytes)
 		require.Nil(t, d.Payload, "it was not asked for")
-		d, err = o.Show(t.Context(), "a1", true)
+		d, err = outboxdb.NewReader(db, "").Show(t.Context(), "a1", true)
 		require.NoError(t, err)
 		require.EqualValues(t, 2, d.Parked.Followers)
 		require.Equal(t, "{}", string(d.Payload))
 		require.Equal(t, []any{"publish", "transient", "first", "last"}, []any{d.Parked.Stage, d.Parked.ErrorClass, d.Parked.FirstError, d.Parked.LastError})
 
-		d, err = o.Show(t.Context(), "sent", false)
+		d, err = outboxdb.NewReader(db, "").Show(t.Context(), "sent", false)
 		require.NoError(t, err)
 		require.Equal(t, "sent", d.State)
 		require.Nil(t, d.Parked)
 		require.Equal(t, []any{"orders", int32(1), int64(7), 5}, []any{d.Receipt.Topic, *d.Receipt.Partition, *d.Receipt.Offset, d.Receipt.Attempts})
-		d, err = o.Show(t.Context(), "pending", false)
+		d, err = outboxdb.NewReader(db, "").Show(t.Context(), "pending", false)
 		require.NoError(t, err)
 		require.Equal(t, "pending", d.State)
 		live(t, db)
-		d, err = o.Show(t.Context(), "pending", false)
+		d, err = outboxdb.NewReader(db, "").Show(t.Context(), "pending", false)
 		require.NoError(t, err)
 		require.Equal(t, "claimed", d.State)
 		for _, id := range []string{"unknown", "nul\x00", ""} {
-			_, err = o.Show(t.Context(), id, false)
+			_, err = outboxdb.NewReader(db, "").Show(t.Context(), id, false)
 			require.ErrorIs(t, err, outbox.ErrNotFound)
 		}
 	})
@@ -209,7 +208,6 @@ func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
 func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, db *sql.DB) {
-		o := newOperator(t, db, "ann")
 		live(t, db)
 		testkit.Exec(t, db, `insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'r2', 10000, millrace.clock() - interval '1 s')`)
 		keyed(t, db, "a", "a1", "a2", "a3", "a4")
@@ -217,18 +215,18 @@ func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 		park(t, db, "a2", "quarantined", true)
 		number := testkit.Scan[int](t, db, "select shard from millrace.outbox where event_id = 'a1'")
 		testkit.Exec(t, db, "update millrace.outbox_shard set takeovers = 2, suspect_tries = 1, suspect = (select position from millrace.outbox where event_id = 'a3') where shard = $1", number)
-		relays, err := o.Relays(t.Context())
+		relays, err := outboxdb.NewReader(db, "").Relays(t.Context())
 		require.NoError(t, err)
 		require.Len(t, relays, 2)
 		require.Equal(t, []any{"r1", true, "r2", false}, []any{relays[0].Name, relays[0].Live, relays[1].Name, relays[1].Live})
 		require.InDelta(t, 5*time.Second, relays[0].LeaseRemaining, float64(5*time.Second))
 		require.Negative(t, relays[1].LeaseRemaining)
-		shards, err := o.Shards(t.Context())
+		shards, err := outboxdb.NewReader(db, "").Shards(t.Context())
 		require.NoError(t, err)
 		require.Len(t, shards, relays[0].Shards)
 		s := shards[number]
 		require.InDelta(t, 0.1, s.SentPerSecond, 0.001)
-		require.Equal(t, outbox.ShardStatus{
+		require.Equal(t, outboxdb.ShardStatus{
 			Shard: int16(number), RelayID: relays[0].RelayID, RelayName: "r1", ClaimVersion: 1, Lag: 2, SentPerSecond: s.SentPerSecond,
 			Takeovers: 2, Suspect: "a3", SuspectTries: 1, LastError: "last",
 		}, s)
@@ -237,7 +235,7 @@ func TestOperatorTellsHowShardsAndRelaysAreDoing(t *testing.T) {
 		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key) select 'n' || n, 'orders', 'a' from generate_series(1, 3000) n`)
 		testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version, sent_at)
 			select shard, position >> 10, array[position], array[-1], array[-1], array[1], 1, millrace.clock() - (3000 - substr(event_id, 2)::int) * interval '1 ms' from millrace.outbox where event_id ~ '^n'`)
-		shards, err = o.Shards(t.Context())
+		shards, err = outboxdb.NewReader(db, "").Shards(t.Context())
 		require.NoError(t, err)
 		require.True(t, shards[number].LagAtLeast)
 		require.EqualValues(t, 2, shards[number].Lag)
@@ -250,7 +248,7 @@ func TestShowHasNoDeliveryTimeForAnEventThatIsNotScheduled(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	keyed(t, db, "k", "a")
-	detail, err := newOperator(t, db, "ann").Show(t.Context(), "a", false)
+	detail, err := outboxdb.NewReader(db, "").Show(t.Context(), "a", false)
 	require.NoError(t, err)
 	require.Nil(t, detail.DeliverAt)
 }

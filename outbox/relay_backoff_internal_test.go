@@ -15,8 +15,8 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
 // refusing is the way to a database on which each connection fails.

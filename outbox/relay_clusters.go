@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/destination"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
@@ -50,7 +51,7 @@ func (s *Subscriber) checkCluster(ctx context.Context, closing <-chan struct{}) 
 	ctx, cancel = context.WithTimeout(ctx, s.config.Lease)
 	defer cancel()
 	if err := transport.Admit(ctx, s); err != nil {
-		return fmt.Errorf("outbox: %w", explain(err))
+		return fmt.Errorf("outbox: %w", outboxdb.Explain(err))
 	}
 	s.outages.clusters.Ended(s.logger, otherClusterLines, nil)
 	return nil
@@ -92,7 +93,7 @@ func (o *Operator) ConfirmCluster(ctx context.Context, id, reason string, dryRun
 	return o.changeControl(ctx, "confirm", reason, dryRun, func(ctx context.Context, tx *sql.Tx) (audited, error) {
 		before, err := destination.Read(ctx, tx, o.config.Schema)
 		if err != nil {
-			return audited{}, explain(err)
+			return audited{}, outboxdb.Explain(err)
 		}
 		result, err := destination.StoreCluster(ctx, tx, o.config.Schema, id, true)
 		return audited{"cluster " + id, map[string]any{"cluster": id, "before": before.Cluster}}, changedOne(result, err, "cluster "+id, ErrConfirmed)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -76,7 +77,7 @@ func (p *Partitions) Check(topic string, partitions int32) error {
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("outbox: partitions of %s: %w", topic, explain(err))
+		return fmt.Errorf("outbox: partitions of %s: %w", topic, outboxdb.Explain(err))
 	case confirmed != partitions:
 		return fmt.Errorf("outbox: %w: %s has %d, %d were confirmed; once its consumers have no lag, run: millrace outbox confirm --topic %s --partitions %d",
 			ErrPartitionsChanged, topic, partitions, confirmed, topic, partitions)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -13,7 +14,7 @@ func missingRows(ctx context.Context, db postgres.Executor, schema string) error
 	if emptied, ok := errors.AsType[*postgres.EmptiedError](err); ok && !emptied.StopsRelays() {
 		return nil
 	}
-	return explain(err)
+	return outboxdb.Explain(err)
 }
 
 // checkRows logs missing rows. They are no error here, because the relay continues with the shards that exist.

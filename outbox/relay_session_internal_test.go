@@ -11,9 +11,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
@@ -26,7 +27,7 @@ var ErrSequenceBehind = errors.New("outbox: the position sequence is behind the 
 // ErrCarrier means that an operation is impossible with the current carrier. The carrier is what sends the outbox's events: Millrace's
 // relays, or Debezium. While Debezium is the carrier, the database refuses a relay, a deliver_at in the future, a pause, and the
 // discard of a pending event. See package carrier.
-var ErrCarrier = errors.New("outbox: refused because of the carrier")
+var ErrCarrier = outboxdb.ErrCarrier
 
 var cannotStart = outage.Lines{
 	Begins: "The relay cannot start; trying again until it can",
@@ -69,7 +70,7 @@ func (s *Subscriber) checkOutbox(ctx context.Context, standBy bool) error {
 		return err
 	}
 	if err := eventlog.Require(ctx, s.db, s.config.Schema, s.toLog); err != nil {
-		return fmt.Errorf("outbox: %w", explain(err))
+		return fmt.Errorf("outbox: %w", outboxdb.Explain(err))
 	}
 	if standBy {
 		return nil
@@ -83,7 +84,7 @@ func (s *Subscriber) checkSequence(ctx context.Context) error {
 	var last, highest int64
 	var foreign bool
 	if err := postgres.QueryRow(ctx, s.db, postgres.Statement(sequenceSQL, s.config.Schema)).Scan(&last, &highest, &foreign); err != nil {
-		return fmt.Errorf("outbox: check position sequence: %w", explain(err))
+		return fmt.Errorf("outbox: check position sequence: %w", outboxdb.Explain(err))
 	}
 	if last < highest {
 		return fmt.Errorf("%w: last value %d, highest position %d; %s", ErrSequenceBehind, last, highest, postgres.RenewalStep(s.config.Schema))

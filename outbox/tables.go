@@ -17,9 +17,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
 )
 
@@ -38,7 +39,7 @@ var (
 const DefaultSchema = postgres.DefaultSchema
 
 // ErrNotMigrated means that the outbox tables or their schema are missing.
-var ErrNotMigrated = errors.New(`the outbox tables are missing: run "millrace migrate up" or call migrations.Up`)
+var ErrNotMigrated = outboxdb.ErrNotMigrated
 
 // Tables gives access to the outbox tables of one schema. The zero value uses DefaultSchema, like the functions NextVersion and
 // Lookup.
@@ -222,22 +223,6 @@ func (t Tables) load(raw string) (string, error) {
 	return postgres.Statement(raw, t.schema()), nil
 }
 
-// explain wraps an error about a missing table or schema in ErrNotMigrated. It makes an error about the encoding permanent, and
-// marks a lost connection.
-func explain(err error) error {
-	switch postgres.State(err) {
-	case postgres.UndefinedTable, postgres.UndefinedSchema:
-		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
-	case postgres.UndefinedFunction:
-		return fmt.Errorf(`if you have upgraded Millrace, run "millrace migrate up": %w`, err)
-	case postgres.WrongCarrier:
-		return event.Permanent(fmt.Errorf("%w: %w", ErrCarrier, err))
-	case postgres.Untranslatable:
-		return event.Permanent(fmt.Errorf("the database's encoding cannot store this text: use ASCII, or a database with ENCODING 'UTF8': %w", err))
-	}
-	return postgres.MarkLost(err)
-}
-
 // NextVersion gets only a transaction, so it cannot know the schema of the publisher that writes the event. The publisher
 // recognises the version instead. defaultVersions holds the hashes of recent versions from Tables without a Schema; a version replaces
 // the one at the same index.
@@ -278,7 +263,7 @@ func (w *writer) checkVersions(rows []stored.Event) {
 
 // explain adds a remedy for a caller who has migrated another schema than the default.
 func (t Tables) explain(err error) error {
-	if err = explain(err); t.Schema == "" && errors.Is(err, ErrNotMigrated) {
+	if err = outboxdb.Explain(err); t.Schema == "" && errors.Is(err, ErrNotMigrated) {
 		return fmt.Errorf("this call uses schema %s; for another, such as your pipeline's, call the method of Tables{Schema: ...}: %w", DefaultSchema, err)
 	}
 	return err

@@ -19,10 +19,11 @@ import (
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/nesting"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/process/guard"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
 // Conflict describes an event that PublishNew did not write.
@@ -212,7 +213,7 @@ func (w *writer) insertNew(ctx context.Context, tx txcontext.Tx, part insertion)
 	query := part.query(w.config.Schema)
 	ids, err := queryStrings(ctx, tx, query.Query+" on conflict do nothing returning event_id", query.Args...)
 	if err != nil {
-		return nil, explain(err)
+		return nil, outboxdb.Explain(err)
 	}
 	written := make(map[string]bool, len(ids))
 	for _, id := range ids {
@@ -339,7 +340,7 @@ const (
 func conflictError(err error, part insertion) error {
 	rows := part.rows
 	if postgres.State(err) != postgres.UniqueViolation {
-		return explain(err)
+		return outboxdb.Explain(err)
 	}
 	switch constraint := postgres.Constraint(err); constraint {
 	case eventIDConstraint, aggregateVersionConstraint:

@@ -14,8 +14,9 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 var (
@@ -58,7 +59,7 @@ func (w *writer) insertUntilConflict(ctx context.Context, tx txcontext.Tx, part 
 	query := part.between(before, after)
 	written, err := queryStrings(ctx, tx, query.Query, query.Args...)
 	if err != nil {
-		return nil, explain(err)
+		return nil, outboxdb.Explain(err)
 	}
 	w.trace(part.rows[:len(written)])
 	return part.rows[len(written):], nil

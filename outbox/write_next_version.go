@@ -13,8 +13,9 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 var (
@@ -76,7 +77,7 @@ func (w *writer) number(tx txcontext.Tx, topic string, messages []*message.Messa
 		row := &checked.rows[i]
 		version, err := txcontext.QueryNumber(txcontext.With(msg.Context(), tx), tx.SQL, ErrNoTx, query, row.AggregateType, row.AggregateID)
 		if err != nil {
-			return nil, false, fmt.Errorf("next version: %w", explain(err))
+			return nil, false, fmt.Errorf("next version: %w", outboxdb.Explain(err))
 		}
 		numbered[i].Metadata[event.AggregateVersionKey] = strconv.FormatInt(version, 10)
 	}

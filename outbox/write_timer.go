@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/home"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/timers"
 )
@@ -67,7 +68,7 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 		return fmt.Errorf("outbox: schedule: %w", invalidTimer("the event has %s or a delay: give only the timer a time", event.DeliverAtKey))
 	}
 	if err := table.Schedule(msg.Context(), key, at, checked.rows[0]); err != nil {
-		return fmt.Errorf("outbox: schedule: %w", explain(err))
+		return fmt.Errorf("outbox: schedule: %w", outboxdb.Explain(err))
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func (p *ContextPublisher) Move(ctx context.Context, topic, eventType, key strin
 		inTime, err = table.Move(ctx, topic, eventType, key, to)
 	}
 	if err != nil {
-		return false, fmt.Errorf("outbox: move timer: %w", explain(err))
+		return false, fmt.Errorf("outbox: move timer: %w", outboxdb.Explain(err))
 	}
 	return inTime, nil
 }
@@ -95,7 +96,7 @@ func (p *ContextPublisher) Cancel(ctx context.Context, topic, eventType, key str
 		inTime, err = table.Cancel(ctx, topic, eventType, key)
 	}
 	if err != nil {
-		return false, fmt.Errorf("outbox: cancel timer: %w", explain(err))
+		return false, fmt.Errorf("outbox: cancel timer: %w", outboxdb.Explain(err))
 	}
 	return inTime, nil
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 // writesOrders records the topic as a relay does when it first sends to it.
@@ -29,9 +29,7 @@ func correctionOf(t *testing.T, store *inboxops.Store, db *sql.DB, original inbo
 	c := inboxops.Correction{Ref: inboxops.Ref{Consumer: original.Consumer, EventID: original.ID}, NewID: newID, Payload: paid(newID).Payload}
 	_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 	require.NoError(t, err)
-	o, err := outbox.NewOperator(db, outbox.OperatorConfig{})
-	require.NoError(t, err)
-	written, err := o.Show(t.Context(), newID, true)
+	written, err := outboxdb.NewReader(db, "").Show(t.Context(), newID, true)
 	require.NoError(t, err)
 	e := paid(newID)
 	e.Headers = written.Metadata

@@ -13,8 +13,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -82,9 +83,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		require.NoError(t, err)
 		require.Equal(t, []string{"superseded", "e-1-corrected"}, []string{d.State, d.CorrectedBy})
 
-		o, err := outbox.NewOperator(migrated, outbox.OperatorConfig{})
-		require.NoError(t, err)
-		written, err := o.Show(t.Context(), "e-1-corrected", true)
+		written, err := outboxdb.NewReader(migrated, "").Show(t.Context(), "e-1-corrected", true)
 		require.NoError(t, err)
 		require.Equal(t, "orders", written.Topic)
 		require.Equal(t, c.Payload, written.Payload)

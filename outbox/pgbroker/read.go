@@ -12,10 +12,10 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
 // A read ends after so many events or bytes, which the server holds in memory.

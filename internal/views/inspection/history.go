@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -38,7 +39,7 @@ type History struct {
 	Steps       []Step    `json:"steps"`
 	Absent      []Absence `json:"without_result,omitempty"`
 
-	Written *outbox.EventDetail   `json:"-"` // nil = not in this outbox
+	Written *outboxdb.EventDetail `json:"-"` // nil = not in this outbox
 	Rows    []inboxops.DeadLetter `json:"-"` // one for each consumer that has the event
 	Calls   []calls.Call          `json:"-"` // those with an unknown outcome
 }
@@ -94,16 +95,13 @@ func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" }
 
 // ReadHistory returns the history of an event, without payloads. An unknown event has no steps.
 func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (History, error) {
-	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
-	if err != nil {
-		return History{}, err
-	}
+	reader := outboxdb.NewReader(db, schema)
 	store, err := inboxops.NewStore(db, inboxops.Config{Schema: schema})
 	if err != nil {
 		return History{}, err
 	}
-	var written *outbox.EventDetail
-	switch found, err := operator.Show(ctx, eventID, false); {
+	var written *outboxdb.EventDetail
+	switch found, err := reader.Show(ctx, eventID, false); {
 	case err == nil:
 		written = &found
 	case !errors.Is(err, outbox.ErrNotFound):
@@ -128,7 +126,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	if err := history.readStuck(ctx, db, schema); err != nil {
 		return History{}, err
 	}
-	if err := history.readDeaths(ctx, operator); err != nil {
+	if err := history.readDeaths(ctx, reader); err != nil {
 		return History{}, err
 	}
 	if err := history.readAllPoisonCopies(ctx, db, schema); err != nil {
@@ -144,14 +142,14 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 const maxDeaths = 10
 
 // readDeaths adds the earlier deaths whose dead-letter records the outbox has. An inbox row loses their time and error in a replay.
-func (r *History) readDeaths(ctx context.Context, operator *outbox.Operator) error {
+func (r *History) readDeaths(ctx context.Context, reader outboxdb.Reader) error {
 	for _, d := range r.Rows {
 		last := d.Deaths
 		if d.State == inbox.StateDead { // the row itself shows this death
 			last--
 		}
 		for n := max(1, d.Deaths-maxDeaths+1); n <= last; n++ {
-			switch record, err := operator.Show(ctx, delivery.DeadLetterID(d.Consumer, d.EventID, n), false); {
+			switch record, err := reader.Show(ctx, delivery.DeadLetterID(d.Consumer, d.EventID, n), false); {
 			case err == nil:
 				r.add(Step{
 					At: record.CreatedAt, Source: "inbox", What: "failed", Consumer: d.Consumer,
@@ -200,7 +198,7 @@ func (r *History) readAbsent(ctx context.Context, db *sql.DB, schema string) err
 }
 
 // NewHistory orders what one database has recorded of an event. If the event is not in its outbox, written is nil.
-func NewHistory(eventID string, written *outbox.EventDetail, trace inboxops.Trace, unknown []calls.Call) History {
+func NewHistory(eventID string, written *outboxdb.EventDetail, trace inboxops.Trace, unknown []calls.Call) History {
 	r := History{EventID: eventID, Steps: []Step{}, Written: written, Rows: trace.Rows, Calls: unknown}
 	if written != nil {
 		r.written(*written)
@@ -214,7 +212,7 @@ func NewHistory(eventID string, written *outbox.EventDetail, trace inboxops.Trac
 }
 
 // written adds the steps that the outbox has recorded.
-func (r *History) written(e outbox.EventDetail) {
+func (r *History) written(e outboxdb.EventDetail) {
 	r.describe(e.Topic, e.Metadata)
 	detail := map[string]any{"event_type": e.Type, "shard": e.Shard, "position": e.Position, "state": e.State}
 	if e.AggregateType != "" {

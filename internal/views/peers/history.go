@@ -8,17 +8,17 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/inspection"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 // records are the rows that one database has of one event.
 type records struct {
-	written *outbox.EventDetail
+	written *outboxdb.EventDetail
 	calls   []calls.Call
 	inboxops.Trace
 }
@@ -65,9 +65,9 @@ func (r *reader) histories(ctx context.Context, ids []string) (known []inspectio
 
 func scanWritten(scan postgres.Scan, of map[string]*records) error {
 	var (
-		e                            outbox.EventDetail
-		receipt                      outbox.StoredReceipt
-		parked                       outbox.ParkedEvent
+		e                            outboxdb.EventDetail
+		receipt                      outboxdb.StoredReceipt
+		parked                       outboxdb.ParkedEvent
 		sentAt, parkedAt             sql.Null[time.Time]
 		cause, correlation, corrects string
 		poisoned, prefix             string

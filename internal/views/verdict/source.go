@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
@@ -72,7 +73,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	}
 	f.addWaits(f.facts.waits)
 	var errs [10]error
-	f.Relays, errs[0] = s.operator.Relays(ctx)
+	f.Relays, errs[0] = outboxdb.NewReader(s.db, s.schema).Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
 	f.Runs, errs[3] = s.ledger.Runs(ctx, 10)

@@ -12,7 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 // Item is an event in the relay's memory.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
 )
 
 // A second statement fetches events that exceed their share of memory. They keep their order and their exact bytes.

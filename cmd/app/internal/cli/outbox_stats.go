@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/outbox"
@@ -97,7 +98,7 @@ func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, unse
 	if err != nil {
 		return err
 	}
-	relays, err := o.Relays(ctx)
+	relays, err := outboxdb.NewReader(db, c.Schema).Relays(ctx)
 	if err != nil {
 		return err
 	}
@@ -105,7 +106,7 @@ func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, unse
 	if !unsent {
 		report.Sent = &totals.Sent
 	}
-	if !slices.ContainsFunc(relays, func(r outbox.RelayStatus) bool { return r.Live }) {
+	if !slices.ContainsFunc(relays, func(r outboxdb.RelayStatus) bool { return r.Live }) {
 		report.unrelayed = noRelay
 		if status, err := carrier.ReadStatus(ctx, db, c.Schema); err == nil && status.Carrier == carrier.Debezium { // only the wording depends on it
 			report.unrelayed = noReceipts

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -22,10 +23,10 @@ func newRelay(a *app) *cobra.Command {
 }
 
 type relayStatusReport struct {
-	Relays []registeredRelay    `json:"relays"`
-	Shards []outbox.ShardStatus `json:"shards"`
-	Held   []outbox.HeldTopic   `json:"held"`
-	Paused []outbox.Pause       `json:"paused"`
+	Relays []registeredRelay      `json:"relays"`
+	Shards []outboxdb.ShardStatus `json:"shards"`
+	Held   []outbox.HeldTopic     `json:"held"`
+	Paused []outbox.Pause         `json:"paused"`
 }
 
 type registeredRelay struct {
@@ -45,9 +46,9 @@ func newRelayStatus(a *app) *cobra.Command {
 		Long: `Shows the relays, their leases and their shards. A shard's lag counts the events that are neither sent nor parked, among
 the next 1000. The rate covers the last 10 seconds. The frontier is the position in the outbox up to which the shard is read.`,
 		Args: command.NoArgs,
-		RunE: a.operate(func(ctx context.Context, o *outbox.Operator, _ []string) error {
-			relays, err := o.Relays(ctx)
-			shards, errShards := o.Shards(ctx)
+		RunE: a.onOutbox(func(ctx context.Context, o *outbox.Operator, reader outboxdb.Reader, _ []string) error {
+			relays, err := reader.Relays(ctx)
+			shards, errShards := reader.Shards(ctx)
 			held, errHeld := o.Held(ctx)
 			paused, errPaused := o.Paused(ctx)
 			if err := errors.Join(err, errShards, errHeld, errPaused); err != nil {

@@ -24,7 +24,7 @@ var relays = subject{
 	names: []string{"outbox.relays", "outbox.leases"}, ofRelays: true,
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		registered, err := e.operator.Relays(ctx)
+		registered, err := e.reader.Relays(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -78,7 +78,7 @@ var shards = subject{
 	names: []string{"outbox.shards", "outbox.suspects"}, ofRelays: true,
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		registered, err := e.operator.Relays(ctx)
+		registered, err := e.reader.Relays(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +88,7 @@ var shards = subject{
 				live[r.RelayID] = true
 			}
 		}
-		all, err := e.operator.Shards(ctx)
+		all, err := e.reader.Shards(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/transport/ask"
@@ -198,6 +199,7 @@ type examination struct {
 	Services
 	config   Config
 	operator *outbox.Operator
+	reader   outboxdb.Reader
 	admin    *ask.Admin
 	debezium bool // it is the carrier; set by its subject, for the later ones
 
@@ -213,6 +215,7 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 	c.setDefaults()
 	e := &examination{Services: s, config: c}
 	if s.DB != nil {
+		e.reader = outboxdb.NewReader(s.DB, c.Schema)
 		var err error
 		if e.operator, err = outbox.NewOperator(s.DB, outbox.OperatorConfig{Schema: c.Schema}); err != nil {
 			return nil, err

@@ -2,7 +2,7 @@
 --
 -- adopt_write returns the event_id, or null if the outbox has the same event already. Watermill allows ids and metadata that the
 -- outbox's columns refuse, and running writers must not fail. So a column is set only from a valid value, and the column metadata
--- restores the rest: a string sets a key and null removes one, as outbox/internal/stored describes.
+-- restores the rest: a string sets a key and null removes one, as internal/format/stored describes.
 --
 -- Watermill's PoisonQueue and Requeuer publish a message again under its id, with more metadata. Such a copy needs a row of its own.
 -- Its metadata keeps the original event_id for consumers, and adopted_row names the row for reconciliation.

@@ -1,5 +1,5 @@
 -- Follows unsent.sql, and moves the events that are due to the old table in their order. $3 whether the table has plain messages.
--- The metadata is put together as in outbox/internal/stored. Rows affected: the events moved. Index: outbox_pkey.
+-- The metadata is put together as in internal/format/stored. Rows affected: the events moved. Index: outbox_pkey.
 , unparked as (
   delete from {{schema}}.outbox_parked p using unsent u where (p.shard, p.position) = (u.shard, u.position) and not u.scheduled
 ), moved as (

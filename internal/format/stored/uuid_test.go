@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 func TestAUUIDThatIsTheIDOfAnotherRowDoesNotNameThatRow(t *testing.T) {

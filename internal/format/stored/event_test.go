@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 func TestMetadataWithATraceparentComesBackExactly(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/format/debezium"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 func TestDebeziumsRecordOfARowHasTheMetadataThatTheRelaySends(t *testing.T) {

@@ -1,4 +1,4 @@
-package outbox
+package outboxdb
 
 import (
 	"cmp"
@@ -12,7 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/stored"
+	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 var (
@@ -25,25 +25,25 @@ var (
 )
 
 // Show returns the details of one event in any state, or ErrNotFound. It reads the payload only if payload is true.
-func (o *Operator) Show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
-	d, err := o.show(ctx, eventID, payload)
+func (r Reader) Show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
+	d, err := r.show(ctx, eventID, payload)
 	if err != nil {
 		return EventDetail{}, fmt.Errorf("outbox: show: %w", err)
 	}
 	return d, nil
 }
 
-func (o *Operator) show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
+func (r Reader) show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
 	if !postgres.IsText(eventID) {
 		return EventDetail{}, ErrNotFound
 	}
 	ids := []string{eventID}
 	// Read the parked row first, so that an event sent between the two reads is shown as sent.
-	parked, err := o.parked(ctx, o.db, ids, ParkedFilter{Limit: 1})
+	parked, err := r.Parked(ctx, r.db, ids, Filter{Limit: 1})
 	if err != nil {
 		return EventDetail{}, err
 	}
-	events, err := o.events(ctx, o.db, ids, payload)
+	events, err := r.Events(ctx, r.db, ids, payload)
 	if err != nil {
 		return EventDetail{}, err
 	}
@@ -54,21 +54,21 @@ func (o *Operator) show(ctx context.Context, eventID string, payload bool) (Even
 	d := e.detail()
 	if len(parked) == 1 && d.Receipt == nil {
 		d.Parked, d.State = &parked[0], parked[0].State
-		if err := o.place(ctx, &d); err != nil {
+		if err := r.place(ctx, &d); err != nil {
 			return EventDetail{}, err
 		}
 	}
-	d.Audit, err = operatorRows(ctx, o.db, o.sql(operatorAuditOfSQL), scanAuditEntry, eventID)
+	d.Audit, err = Rows(ctx, r.db, r.sql(operatorAuditOfSQL), scanAuditEntry, eventID)
 	return d, err
 }
 
 // place counts the parked events of the same key before and after this event.
-func (o *Operator) place(ctx context.Context, d *EventDetail) error {
+func (r Reader) place(ctx context.Context, d *EventDetail) error {
 	p := d.Parked
 	if !p.Blocks || p.PartitionKey == nil {
 		return nil
 	}
-	row := postgres.QueryRow(ctx, o.db, o.sql(operatorPlaceSQL), p.Shard, p.Topic, *p.PartitionKey, p.Entry)
+	row := postgres.QueryRow(ctx, r.db, r.sql(operatorPlaceSQL), p.Shard, p.Topic, *p.PartitionKey, p.Entry)
 	return row.Scan(&d.Ahead, &d.Behind)
 }
 
@@ -123,18 +123,18 @@ type StoredReceipt struct {
 	SentAt       time.Time `json:"sent_at"`
 }
 
-// storedEvent is a row of operator_event.sql.
-type storedEvent struct {
+// Event is a row of operator_event.sql.
+type Event struct {
 	stored.Event
 	position  int64
 	bytes     *int64
 	deliverAt *time.Time
-	receipt   *StoredReceipt
-	live      bool   // a relay owns its shard
+	Receipt   *StoredReceipt
+	Live      bool   // a relay owns its shard
 	held      string // why its topic is not sent
 }
 
-func scanStoredEvent(scan postgres.Scan) (e storedEvent, err error) {
+func scanStoredEvent(scan postgres.Scan) (e Event, err error) {
 	var (
 		metadata         sql.NullString
 		sentAt           *time.Time
@@ -147,7 +147,7 @@ func scanStoredEvent(scan postgres.Scan) (e storedEvent, err error) {
 	err = scan(&e.EventID, &e.Shard, &e.position, &e.Topic, &e.Kind, &e.AggregateType, &e.AggregateID,
 		&e.AggregateVersion, &e.EventType, &e.EventVersion, &e.Tenant, &e.PartitionKey,
 		&metadata, &e.bytes, &e.Payload, &e.deliverAt, &e.CreatedAt,
-		&sentAt, &topic, &partition, &place, &attempts, &version, &e.live, &e.held)
+		&sentAt, &topic, &partition, &place, &attempts, &version, &e.Live, &e.held)
 	e.Event.Metadata = []byte(metadata.String)
 	if sentAt != nil {
 		receipt.SentAt, receipt.Topic, receipt.Attempts, receipt.ClaimVersion = sentAt.UTC(), topic.String, int(attempts.Int64), version.Int64
@@ -159,25 +159,25 @@ func scanStoredEvent(scan postgres.Scan) (e storedEvent, err error) {
 		if place.Valid {
 			receipt.Offset = &place.Int64
 		}
-		e.receipt = &receipt
+		e.Receipt = &receipt
 	}
 	return e, err
 }
 
-// state returns the state that the event has if it is not parked.
-func (e *storedEvent) state() string {
+// State returns the state that the event has if it is not parked.
+func (e *Event) State() string {
 	switch {
-	case e.receipt != nil:
+	case e.Receipt != nil:
 		return "sent"
-	case e.live && e.held == "":
+	case e.Live && e.held == "":
 		return "claimed"
 	default:
 		return "pending"
 	}
 }
 
-// metadata returns the event's metadata with the override applied.
-func (e *storedEvent) metadata(override map[string]*string) (map[string]string, error) {
+// MetadataWith returns the event's metadata with the override applied.
+func (e *Event) MetadataWith(override map[string]*string) (map[string]string, error) {
 	if metadata, erased := e.Erased(); erased {
 		return metadata, nil
 	}
@@ -189,13 +189,13 @@ func (e *storedEvent) metadata(override map[string]*string) (map[string]string, 
 	return msg.Metadata, nil
 }
 
-// events reads events by event_id.
-func (o *Operator) events(ctx context.Context, db postgres.Querier, ids []string, payload bool) (map[string]storedEvent, error) {
-	list, err := operatorRows(ctx, db, o.sql(operatorEventSQL), scanStoredEvent, pq.Array(ids), payload)
+// Events reads events by event_id.
+func (r Reader) Events(ctx context.Context, db postgres.Querier, ids []string, payload bool) (map[string]Event, error) {
+	list, err := Rows(ctx, db, r.sql(operatorEventSQL), scanStoredEvent, pq.Array(ids), payload)
 	if err != nil {
 		return nil, err
 	}
-	events := make(map[string]storedEvent, len(list))
+	events := make(map[string]Event, len(list))
 	for _, e := range list {
 		events[e.EventID] = e
 	}
@@ -203,13 +203,13 @@ func (o *Operator) events(ctx context.Context, db postgres.Querier, ids []string
 }
 
 // detail converts the row for Show.
-func (e *storedEvent) detail() EventDetail {
-	metadata, err := e.metadata(nil)
+func (e *Event) detail() EventDetail {
+	metadata, err := e.MetadataWith(nil)
 	d := EventDetail{
-		EventID: e.EventID, State: e.state(), Topic: e.Topic, Kind: e.Kind, Type: e.EventType, Version: e.EventVersion,
+		EventID: e.EventID, State: e.State(), Topic: e.Topic, Kind: e.Kind, Type: e.EventType, Version: e.EventVersion,
 		AggregateType: e.AggregateType, AggregateID: e.AggregateID, AggregateVersion: e.AggregateVersion, Tenant: e.Tenant,
 		Metadata: metadata, DeliverAt: inUTC(e.deliverAt), CreatedAt: e.CreatedAt.UTC(), Shard: e.Shard, Position: e.position,
-		PayloadBytes: e.bytes, Payload: e.Payload, Receipt: e.receipt, Held: e.held,
+		PayloadBytes: e.bytes, Payload: e.Payload, Receipt: e.Receipt, Held: e.held,
 	}
 	_, d.Erased = e.Erased()
 	if err != nil { // the rest of the event is still worth showing

@@ -1,0 +1,67 @@
+// Package outboxdb reads the outbox's events, relays and shards for operators, and explains the database's errors.
+// outbox.Operator bases its changes on these reads. The command and the console show them.
+//
+//	detail, err := outboxdb.NewReader(db, schema).Show(ctx, eventID, false)
+package outboxdb
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+// Package outbox shows these errors to users, and describes them.
+var (
+	ErrNotFound    = sentinel.New(sentinel.NotFound, "no such event")
+	ErrNotMigrated = errors.New(`the outbox tables are missing: run "millrace migrate up" or call migrations.Up`)
+	ErrCarrier     = errors.New("outbox: refused because of the carrier")
+)
+
+// Reader reads the outbox in one schema. It keeps no state.
+type Reader struct {
+	db     *sql.DB
+	schema string
+}
+
+// NewReader returns the Reader of a valid schema. An empty schema means the default.
+func NewReader(db *sql.DB, schema string) Reader {
+	return Reader{db, cmp.Or(schema, postgres.DefaultSchema)}
+}
+
+func (r Reader) sql(statement string) string { return postgres.Statement(statement, r.schema) }
+
+// Explain wraps an error about a missing table or schema in ErrNotMigrated. It makes an error about the encoding permanent, and
+// marks a lost connection.
+func Explain(err error) error {
+	switch postgres.State(err) {
+	case postgres.UndefinedTable, postgres.UndefinedSchema:
+		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
+	case postgres.UndefinedFunction:
+		return fmt.Errorf(`if you have upgraded Millrace, run "millrace migrate up": %w`, err)
+	case postgres.WrongCarrier:
+		return event.Permanent(fmt.Errorf("%w: %w", ErrCarrier, err))
+	case postgres.Untranslatable:
+		return event.Permanent(fmt.Errorf("the database's encoding cannot store this text: use ASCII, or a database with ENCODING 'UTF8': %w", err))
+	}
+	return postgres.MarkLost(err)
+}
+
+// Rows reads all rows of a statement.
+func Rows[T any](ctx context.Context, db postgres.Querier, statement string, scan func(postgres.Scan) (T, error), args ...any) ([]T, error) {
+	list := []T{}
+	err := postgres.Each(ctx, db, statement, args, func(columns postgres.Scan) error {
+		row, err := scan(columns)
+		list = append(list, row)
+		return err
+	})
+	if err != nil {
+		return nil, Explain(err)
+	}
+	return list, nil
+}
