@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 //go:embed sql/sent_before.sql
@@ -62,7 +62,7 @@ func (c *moveCheck) passed(topic string) bool {
 }
 
 // check returns the reason why the batch must not be sent. A topic that has passed once is not checked again.
-func (c *moveCheck) check(ctx context.Context, b *outbox.Batch) error {
+func (c *moveCheck) check(ctx context.Context, b transport.Batch) error {
 	c.mu.Lock()
 	verdict, known := c.verdicts[b.Topic()]
 	c.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *moveCheck) check(ctx context.Context, b *outbox.Batch) error {
 	return err
 }
 
-func (c *moveCheck) compare(ctx context.Context, b *outbox.Batch, msg *message.Message) error {
+func (c *moveCheck) compare(ctx context.Context, b transport.Batch, msg *message.Message) error {
 	refusal := c.broker.CheckKeys(ctx, b.Topic(), msg)
 	if !keysMove(refusal) {
 		return refusal

@@ -10,7 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/process/guard"
-	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // aloneAfterFailure is how many events a topic sends one by one after a failure. The outbox tells a refusal from an outage by
@@ -28,7 +28,7 @@ type member struct {
 //
 // It returns the first failure, but reports none. A publisher may put concurrent events into one request, and then fails them all
 // for the fault of one. So the caller must send the remaining events one by one.
-func (p *batchPublisher) forwardKeys(b *outbox.Batch, first int, sent []bool) error {
+func (p *batchPublisher) forwardKeys(b transport.Batch, first int, sent []bool) error {
 	keys := byKey(b, first)
 	workers := min(p.parallelism, len(keys))
 	if workers < 2 {
@@ -73,7 +73,7 @@ func (p *batchPublisher) logFallback(topic string, err error) {
 
 // byKey returns a closed channel that holds the events of each key, from the index first on. An event without a key stands alone.
 // byKey stops at an event that cannot be decoded, because that event's key is unknown.
-func byKey(b *outbox.Batch, first int) <-chan []member {
+func byKey(b transport.Batch, first int) <-chan []member {
 	var keys [][]member
 	places := map[string]int{}
 	for i := first; i < b.Len(); i++ {

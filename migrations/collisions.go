@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/objects"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 )
 
 var (
@@ -34,7 +35,7 @@ func (m *migrator) requireFreeNames(version int) string {
 	// A user's table keeps these names when it is renamed.
 	var constraints []string
 	if version == 0 {
-		relations = append(relations, without(sequences, []string{"schema_version_id_seq"})...)
+		relations = append(relations, without(privilege.Sequences, []string{"schema_version_id_seq"})...)
 		constraints = without(objects.Find(usedConstraint, pending), []string{"outbox_valid"}) // a migration gives that name itself
 		constraints = append(constraints, "outbox_pkey")                                       // by this name, writers recognise a repeated event_id
 	}
@@ -42,7 +43,7 @@ func (m *migrator) requireFreeNames(version int) string {
 	var signatures, whole []string
 	added := without(needed.Functions, earlier.Functions)
 	bare := objects.Find(withoutArguments, pending)
-	for _, signature := range functions {
+	for _, signature := range privilege.Functions {
 		name, _, _ := strings.Cut(signature, "(")
 		switch {
 		case !slices.Contains(added, name):

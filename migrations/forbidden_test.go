@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -95,7 +96,7 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 		require.Contains(t, strings.Fields(revoked), "millrace."+o.name)
 	}
 	for _, name := range testkit.Column[string](t, db, "select proname::text from pg_proc where pronamespace = 'millrace'::regnamespace") {
-		require.Contains(t, granted, "."+name+"(", "decide who may call an added function: list it as common or private in rights.go")
+		require.Contains(t, granted, "."+name+"(", "decide who may call an added function: list it as common or private in internal/database/privilege/privilege.go")
 	}
 }
 
@@ -121,7 +122,7 @@ func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
 	for _, names := range roles {
 		want[names[0]] = callable(names[0])
 	}
-	require.Equal(t, common, want[roles[migrations.Peer][0]], "the migrations and rights.go agree on what every role may call")
+	require.Equal(t, common, want[roles[migrations.Peer][0]], "the migrations and internal/database/privilege/privilege.go agree on what every role may call")
 
 	for _, defaults := range []string{"grant execute on all functions in schema millrace to public", "revoke all on all functions in schema millrace from public"} {
 		testkit.Exec(t, db, defaults)
@@ -154,7 +155,7 @@ func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
 		require.NoError(t, tx.Commit())
 	}
 	role := login(t, db, testkit.Login(t, dsn, name, testkit.RolePassword))
-	for _, a := range attempts(t, catalog(t, db), migrations.Rights(migrations.Writer)) {
+	for _, a := range attempts(t, catalog(t, db), privilege.Of(migrations.Writer)) {
 		_, err := role.Exec(a.statement)
 		require.True(t, a.allowed || sqlState(err) == insufficientPrivilege || slices.Contains(a.states, sqlState(err)), "%s: %v", a.statement, err)
 	}
@@ -193,18 +194,18 @@ func login(t *testing.T, db *sql.DB, dsn string) *sql.DB {
 	return role
 }
 
-func attempts(t *testing.T, objects []object, rights []migrations.Right) (list []attempt) {
+func attempts(t *testing.T, objects []object, rights []privilege.Right) (list []attempt) {
 	t.Helper()
-	may := func(o object, privilege string, c column) bool {
-		return slices.ContainsFunc(rights, func(r migrations.Right) bool {
-			return r.Object == o.name && r.Privilege == privilege && (len(r.Columns) == 0 || slices.Contains(r.Columns, c.name))
+	may := func(o object, needed string, c column) bool {
+		return slices.ContainsFunc(rights, func(r privilege.Right) bool {
+			return r.Object == o.name && r.Privilege == needed && (len(r.Columns) == 0 || slices.Contains(r.Columns, c.name))
 		})
 	}
-	try := func(o object, privilege string, c column, statement string, states ...string) {
-		if o.kind == "v" && privilege != "SELECT" {
+	try := func(o object, needed string, c column, statement string, states ...string) {
+		if o.kind == "v" && needed != "SELECT" {
 			states = []string{"55000", "42809", "42830"} // nobody can
 		}
-		list = append(list, attempt{statement, may(o, privilege, c), states})
+		list = append(list, attempt{statement, may(o, needed, c), states})
 	}
 	none := column{}
 	for _, o := range objects {

@@ -13,6 +13,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 )
 
 // maxRoleBytes is where PostgreSQL cuts names.
@@ -91,25 +92,25 @@ func grants(config Config, roles Roles, absent []string) string {
 		for _, kind := range []struct {
 			kind    string
 			objects []string
-		}{{Table, tables}, {Sequence, sequences}, {Function, functions}} {
+		}{{privilege.Table, privilege.Tables}, {privilege.Sequence, privilege.Sequences}, {privilege.Function, functions}} {
 			if present := slices.DeleteFunc(slices.Clone(kind.objects), func(o string) bool { return slices.Contains(absent, o) }); len(present) > 0 {
 				fmt.Fprintf(&b, "revoke all on %s %s from %s;\n", kind.kind, config.qualified(present...), from)
 			}
 		}
 	}
-	revoke("public", privateFunctions)
+	revoke("public", privilege.PrivateFunctions)
 	b.WriteString(strings.ReplaceAll(grantsAdoptSQL, "{{schema}}", config.quotedSchema()))
 	b.WriteString(revokeOnSchema(config, roles))
 	for _, role := range roles.names() {
 		quoted := postgres.Quote(role)
 		b.WriteByte('\n')
-		revoke(quoted, functions)
+		revoke(quoted, privilege.Functions)
 		fmt.Fprintf(&b, "grant usage on schema %s to %s;\n", config.quotedSchema(), quoted)
 	}
 	for _, purpose := range allPurposes() {
 		for _, role := range roles[purpose] {
 			fmt.Fprintf(&b, "\n-- %s\n", purpose)
-			for _, r := range Rights(purpose) {
+			for _, r := range privilege.Of(purpose) {
 				if slices.Contains(absent, r.Object) {
 					continue
 				}
@@ -138,7 +139,7 @@ func revokeOnSchema(config Config, roles Roles) string {
 	for strings.Contains(list, quote) { // a role's name must not end the block
 		quote = "$_" + quote[1:]
 	}
-	return strings.NewReplacer("{{schema}}", config.quotedSchema(), "{{tables}}", strings.Join(tables, ","), "{{roles}}", list,
+	return strings.NewReplacer("{{schema}}", config.quotedSchema(), "{{tables}}", strings.Join(privilege.Tables, ","), "{{roles}}", list,
 		"{{quote}}", quote).Replace(grantsSchemaSQL)
 }
 
@@ -163,7 +164,7 @@ func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) er
 	}
 	if len(roles) == 1 && roles[Peer] != nil {
 		absent, err := postgres.Collect(ctx, tx, func(name *string) []any { return []any{name} },
-			grantsAbsentSQL, config.Schema, pq.Array(slices.Concat(tables, sequences, functions)))
+			grantsAbsentSQL, config.Schema, pq.Array(slices.Concat(privilege.Tables, privilege.Sequences, privilege.Functions)))
 		if err != nil {
 			return fmt.Errorf("migrations: grants: %w", err)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -114,7 +115,7 @@ func TestABatchMessageThatNamesNoLiveBatchIsRefused(t *testing.T) {
 	batchMsgs := subscribe(t, s, err)
 	batchMsg := testkit.Receive(t, batchMsgs)
 	_, err = s.Resolve(message.NewMessage("stranger", nil))
-	require.ErrorIs(t, err, outbox.ErrUnknownBatch)
+	require.ErrorIs(t, err, transport.ErrUnknownBatch)
 	b, err := s.Resolve(batchMsg.Copy())
 	require.NoError(t, err, "a copy has lost its context, not its reference")
 	msg, err := b.Message(0)
@@ -124,7 +125,7 @@ func TestABatchMessageThatNamesNoLiveBatchIsRefused(t *testing.T) {
 
 	again := testkit.Receive(t, batchMsgs)
 	_, err = s.Resolve(batchMsg)
-	require.ErrorIs(t, err, outbox.ErrUnknownBatch, "it has ended")
+	require.ErrorIs(t, err, transport.ErrUnknownBatch, "it has ended")
 	b.Report(0, event.Receipt{}, nil)
 	again.Ack()
 	testkit.Receive(t, batchMsgs).Nack()

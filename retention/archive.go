@@ -30,18 +30,6 @@ var archiveForgetSQL string
 // erasedSQL finds the erased events among some, and makes erasures wait until this transaction has ended.
 const erasedSQL = `select {{schema}}.erased($1::text[])`
 
-// Manifest describes an archive file and is stored beside it. If a file has no manifest, its events were not deleted.
-type Manifest struct {
-	File          string    `json:"file"`
-	SHA256        string    `json:"sha256"`
-	Rows          int       `json:"rows"`
-	FirstPosition int64     `json:"first_position"`
-	LastPosition  int64     `json:"last_position"`
-	FirstTime     time.Time `json:"first_time"` // of the events, when they were written
-	LastTime      time.Time `json:"last_time"`
-	ArchivedAt    time.Time `json:"archived_at"`
-}
-
 // archive writes the lines of events to a file and returns its name. An erasure that has committed since the lines were read may
 // have searched the directory already, so its events lose their content here. A later one waits for the file.
 func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (name string, err error) {
@@ -100,7 +88,7 @@ func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 		return "", err
 	}
 	now := time.Now().UTC()
-	m := Manifest{
+	m := archive.Manifest{
 		SHA256: archive.Checksum(packed), Rows: len(events), ArchivedAt: now,
 		FirstPosition: events[0].Position, LastPosition: events[len(events)-1].Position,
 		FirstTime: events[0].CreatedAt.UTC(), LastTime: events[0].CreatedAt.UTC(),
@@ -126,23 +114,6 @@ func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 
 // ErrArchive means that an archive is damaged or incomplete.
 var ErrArchive = archive.ErrDamaged
-
-// Manifests returns the manifests in dir, sorted by file name and therefore oldest first. It returns ErrArchive for an invalid
-// manifest.
-func Manifests(dir string) ([]Manifest, error) {
-	listing, err := archive.List(dir)
-	if err == nil && len(listing.Invalid) > 0 {
-		err = listing.Invalid[0]
-	}
-	if err != nil {
-		return nil, fmt.Errorf("retention: %w", err)
-	}
-	manifests := make([]Manifest, len(listing.Manifests))
-	for i, m := range listing.Manifests {
-		manifests[i] = Manifest(m)
-	}
-	return manifests, nil
-}
 
 // ErrArchiveExists means that a directory still has files of an archive.
 var ErrArchiveExists = errors.New("the archive still exists")

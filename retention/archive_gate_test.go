@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/format/archive"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -61,19 +62,19 @@ func TestADamagedArchiveIsRefused(t *testing.T) {
 	r.written("e", 5, 20*day)
 	r.sent("%")
 	r.reconciled()
-	archive := t.TempDir()
-	file := filepath.Join(archive, r.clean(retention.Config{Archive: archive}).Files[0])
+	dir := t.TempDir()
+	file := filepath.Join(dir, r.clean(retention.Config{Archive: dir}).Files[0])
 	content, err := os.ReadFile(file)
 	require.NoError(t, err)
-	manifests, err := retention.Manifests(archive)
+	manifests, err := archive.Manifests(dir)
 	require.NoError(t, err)
 	require.Equal(t, 5, manifests[0].Rows)
 	require.Less(t, manifests[0].FirstPosition, manifests[0].LastPosition)
 	content[len(content)/2] ^= 1
 	require.NoError(t, os.WriteFile(file, content, 0o600))
-	_, err = retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: archive}, operator)
+	_, err = retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: dir}, operator)
 	require.ErrorIs(t, err, retention.ErrArchive)
-	_, err = retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: archive, Files: []string{"absent"}}, operator)
+	_, err = retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: dir, Files: []string{"absent"}}, operator)
 	require.ErrorIs(t, err, retention.ErrArchive)
 	require.Zero(t, r.count("select count(*) from millrace.outbox"))
 }

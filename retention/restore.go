@@ -126,9 +126,9 @@ func Restore(ctx context.Context, db *sql.DB, config RestoreConfig, by inbox.By)
 	if err != nil {
 		return Restored{}, fmt.Errorf("retention: restore: %w", err)
 	}
-	manifests, err := Manifests(config.Archive)
+	manifests, err := archive.Manifests(config.Archive)
 	if err != nil {
-		return Restored{}, err
+		return Restored{}, fmt.Errorf("retention: %w", err)
 	}
 	manifests, err = picked(manifests, config.Files)
 	if err != nil {
@@ -150,13 +150,13 @@ func Restore(ctx context.Context, db *sql.DB, config RestoreConfig, by inbox.By)
 }
 
 // picked returns the manifests of the named files, or all manifests if no file is named.
-func picked(manifests []Manifest, files []string) ([]Manifest, error) {
+func picked(manifests []archive.Manifest, files []string) ([]archive.Manifest, error) {
 	if len(files) == 0 {
 		return manifests, nil
 	}
-	var some []Manifest
+	var some []archive.Manifest
 	for _, file := range files {
-		i := slices.IndexFunc(manifests, func(m Manifest) bool { return m.File == file })
+		i := slices.IndexFunc(manifests, func(m archive.Manifest) bool { return m.File == file })
 		if i < 0 {
 			return nil, fmt.Errorf("%w: %s has no manifest", ErrArchive, file)
 		}
@@ -176,8 +176,8 @@ type restoring struct {
 // maxRestoreBytes limits the size of a batch. A batch has at least one event.
 const maxRestoreBytes = 8 << 20
 
-func (r *restoring) file(ctx context.Context, m Manifest) error {
-	lines, err := archive.Manifest(m).Lines(r.config.Archive)
+func (r *restoring) file(ctx context.Context, m archive.Manifest) error {
+	lines, err := m.Lines(r.config.Archive)
 	for err == nil && len(lines) > 0 {
 		n, size := 1, len(lines[0])
 		for ; n < min(len(lines), r.config.BatchSize) && size+len(lines[n]) <= maxRestoreBytes; n++ {

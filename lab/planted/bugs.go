@@ -81,8 +81,8 @@ var bugs = []bug{
 	{
 		name: "no lane order", what: "batches of a topic overtake each other on the router",
 		edits: []edit{{"outbox/relay_batch.go",
-			"func (b *Batch) Wait(ctx context.Context) error { return b.events.Wait(ctx) }",
-			"func (b *Batch) Wait(ctx context.Context) error { return ctx.Err() }"}},
+			"func (b *batch) Wait(ctx context.Context) error { return b.events.Wait(ctx) }",
+			"func (b *batch) Wait(ctx context.Context) error { return ctx.Err() }"}},
 		scenarios: []scenario{in("./forwarder", "TestBatchesOvertakingEachOtherOnTheRouterDoNotReorderEvents")},
 		outside:   killed,
 	},

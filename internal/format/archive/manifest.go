@@ -13,14 +13,14 @@ import (
 // ErrDamaged is retention.ErrArchive.
 var ErrDamaged = errors.New("the archive is damaged")
 
-// Manifest describes one archive file, and is stored beside it. Package retention exports a copy of this type.
+// Manifest describes one archive file, and is stored beside it. If a file has no manifest, its events were not deleted.
 type Manifest struct {
 	File          string    `json:"file"`
 	SHA256        string    `json:"sha256"`
 	Rows          int       `json:"rows"`
 	FirstPosition int64     `json:"first_position"`
 	LastPosition  int64     `json:"last_position"`
-	FirstTime     time.Time `json:"first_time"`
+	FirstTime     time.Time `json:"first_time"` // of the events, when they were written
 	LastTime      time.Time `json:"last_time"`
 	ArchivedAt    time.Time `json:"archived_at"`
 }
@@ -55,6 +55,18 @@ func List(dir string) (l Listing, err error) {
 		}
 	}
 	return l, nil
+}
+
+// Manifests returns the manifests in dir, sorted by file name and therefore oldest first. It returns ErrDamaged for an invalid one.
+func Manifests(dir string) ([]Manifest, error) {
+	listing, err := List(dir)
+	if err == nil && len(listing.Invalid) > 0 {
+		err = listing.Invalid[0]
+	}
+	if err != nil {
+		return nil, err
+	}
+	return listing.Manifests, nil
 }
 
 func readManifest(dir, name string) (m Manifest, err error) {

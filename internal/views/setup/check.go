@@ -14,9 +14,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
-	"github.com/millrace-go/millrace/migrations"
 )
 
 const (
@@ -138,7 +138,7 @@ func (c *Check) logRefusal(err error) {
 	c.refused.Do(func() { c.logger.Error("The database refuses a check, so readiness and Health leave it out", err, nil) })
 }
 
-func stopsRelay(r migrations.Right) bool {
+func stopsRelay(r privilege.Right) bool {
 	return r.Kind == schemaKind || among(relayStart, r) && r.Privilege != "UPDATE"
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 )
 
 var (
@@ -31,8 +31,8 @@ var ErrOutdated = errors.New(`the tables are missing or outdated: run "millrace 
 
 // Gaps is what a role lacks of some rights.
 type Gaps struct {
-	Rights   []migrations.Right // each with only the lacking columns
-	Outdated bool               // some of their objects or columns do not exist
+	Rights   []privilege.Right // each with only the lacking columns
+	Outdated bool              // some of their objects or columns do not exist
 
 	schema, role string
 	installed    bool          // the schema has an outbox
@@ -42,13 +42,13 @@ type Gaps struct {
 }
 
 // Lacking returns the rights that the connected role does not have. If the role cannot use the schema, it returns only that right.
-func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []migrations.Right) (Gaps, error) {
+func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []privilege.Right) (Gaps, error) {
 	g, usable := Gaps{schema: schema}, false
 	if err := postgres.QueryRow(ctx, db, schemaSQL, schema).Scan(&g.role, &g.installed, &usable, &g.hidden, &g.version); err != nil {
 		return Gaps{}, err
 	}
 	if !g.installed || !usable {
-		g.add(migrations.Right{Kind: schemaKind, Privilege: "USAGE"}, !g.installed)
+		g.add(privilege.Right{Kind: schemaKind, Privilege: "USAGE"}, !g.installed)
 		return g, nil
 	}
 	var kinds, objects, privileges, columns []string
@@ -72,7 +72,7 @@ func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []m
 	return g, err
 }
 
-func (g *Gaps) add(r migrations.Right, absent bool) {
+func (g *Gaps) add(r privilege.Right, absent bool) {
 	g.Rights, g.absent, g.Outdated = append(g.Rights, r), append(g.absent, absent), g.Outdated || absent
 }
 

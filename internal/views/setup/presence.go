@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 )
 
 // PresenceTable lets processes notice a kill sooner. Its migration cannot give its rights to every role that works, and events flow
@@ -15,7 +15,7 @@ const PresenceTable = "process_presence"
 
 // OnlyPresence reports whether the role lacks rights on an existing PresenceTable, and no others.
 func (g Gaps) OnlyPresence() bool {
-	onOtherObject := func(r migrations.Right) bool { return r.Object != PresenceTable }
+	onOtherObject := func(r privilege.Right) bool { return r.Object != PresenceTable }
 	return len(g.Rights) > 0 && !g.Outdated && !slices.ContainsFunc(g.Rights, onOtherObject)
 }
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/archive"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/views/inspection"
-	"github.com/millrace-go/millrace/retention"
 )
 
 //go:embed sql/names_topic.sql
@@ -93,7 +93,7 @@ func (r searching) checkAggregate(ctx context.Context, name string) error {
 
 // archivedEvents counts the events in the named files of an archive, or in all its files. An archive without files is not found.
 func archivedEvents(dir string, files []string) (events int, err error) {
-	manifests, err := retention.Manifests(dir)
+	manifests, err := archive.Manifests(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, fmt.Errorf("--archive %q must be the directory of an archive: %w", dir, err)
 	}
@@ -125,7 +125,7 @@ func nearestArchive(dir string) string {
 				continue
 			}
 			path := filepath.Join(parent, entry.Name())
-			if manifests, err := retention.Manifests(path); err == nil && len(manifests) > 0 {
+			if manifests, err := archive.Manifests(path); err == nil && len(manifests) > 0 {
 				return fmt.Sprintf(" Did you mean %q?", path)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/objects"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -54,9 +55,9 @@ func (e *examination) ownerLacks(ctx context.Context, strays []objects.Stray) ([
 	if err := e.DB.QueryRowContext(ctx, runsAsOwnerSQL, e.config.Schema).Scan(&runsAsOwner); err != nil || !runsAsOwner {
 		return nil, err
 	}
-	var needed []migrations.Right
+	var needed []privilege.Right
 	for _, purpose := range []migrations.Purpose{migrations.Writer, migrations.Relay, migrations.Consumer, migrations.Retention, migrations.Reconcile} {
-		for _, right := range migrations.Rights(purpose) {
+		for _, right := range privilege.Of(purpose) {
 			object, _, _ := strings.Cut(right.Object, "(")
 			onStray := slices.ContainsFunc(strays, func(s objects.Stray) bool { return s.Name == object })
 			if onStray && object != setup.PresenceTable {

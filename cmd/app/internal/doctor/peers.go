@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -63,7 +64,7 @@ func (e *examination) peerRights(ctx context.Context, name string) (Check, error
 	if err != nil {
 		return Check{}, err
 	}
-	lacking, err := e.lacking(ctx, slices.DeleteFunc(migrations.Rights(migrations.Peer), func(r migrations.Right) bool {
+	lacking, err := e.lacking(ctx, slices.DeleteFunc(privilege.Of(migrations.Peer), func(r privilege.Right) bool {
 		return !slices.Contains(tables, r.Object)
 	}))
 	if err != nil {

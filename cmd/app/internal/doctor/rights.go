@@ -9,12 +9,13 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
 
 // anchorFunctions has only anchor(), which calls other functions with the rights of its owner.
-var anchorFunctions = []migrations.Right{{Kind: migrations.Function, Object: "anchor()", Privilege: "EXECUTE"}}
+var anchorFunctions = []privilege.Right{{Kind: privilege.Function, Object: "anchor()", Privilege: "EXECUTE"}}
 
 var rights = subject{
 	names: append(rightsNames(), "rights.anchor", "rights.public", "rights.records"),
@@ -26,7 +27,7 @@ var rights = subject{
 			if purpose == ForErasure && !slices.Contains(e.config.For, purpose) { // few roles should have it
 				continue
 			}
-			gaps, err := e.gaps(ctx, migrations.Rights(migrations.Purpose(purpose)))
+			gaps, err := e.gaps(ctx, privilege.Of(purpose))
 			if err != nil {
 				return nil, err
 			}
@@ -64,7 +65,7 @@ func (e *examination) deadLetterRecords(ctx context.Context, consumes bool) (Che
 	if !consumes {
 		return ok(name, "this role is no consumer, so it publishes no records of dead letters"), nil
 	}
-	lacking, err := e.lacking(ctx, slices.DeleteFunc(migrations.Rights(migrations.Writer), func(r migrations.Right) bool { return r.Object != "outbox" }))
+	lacking, err := e.lacking(ctx, slices.DeleteFunc(privilege.Of(migrations.Writer), func(r privilege.Right) bool { return r.Object != "outbox" }))
 	if len(lacking) > 0 {
 		return warning(name, `this role may not publish, so its dead letters get no record in their topic: `+
 			`add --writer to its "millrace migrate grants", unless its programs set NoDeadLetterRecords`), err
@@ -79,10 +80,10 @@ const publicSQL = `select distinct split_part(f, '(', 1) from unnest($2::text[])
 func (e *examination) publicFunctions(ctx context.Context) (Check, error) {
 	const name = "rights.public"
 	var private []string
-	common := migrations.Rights(migrations.Writer)
+	common := privilege.Of(migrations.Writer)
 	for _, purpose := range migrations.Purposes {
-		for _, r := range migrations.Rights(purpose) {
-			if r.Kind == migrations.Function && !slices.ContainsFunc(common, func(c migrations.Right) bool { return c.Object == r.Object }) {
+		for _, r := range privilege.Of(purpose) {
+			if r.Kind == privilege.Function && !slices.ContainsFunc(common, func(c privilege.Right) bool { return c.Object == r.Object }) {
 				private = append(private, r.Object)
 			}
 		}
@@ -118,12 +119,12 @@ func (e *examination) purpose(name, purpose string, lacking []string) Check {
 }
 
 // lacking returns the rights that the connected role does not have.
-func (e *examination) lacking(ctx context.Context, rights []migrations.Right) ([]string, error) {
+func (e *examination) lacking(ctx context.Context, rights []privilege.Right) ([]string, error) {
 	gaps, err := e.gaps(ctx, rights)
 	return gaps.Names(), err
 }
 
-func (e *examination) gaps(ctx context.Context, rights []migrations.Right) (setup.Gaps, error) {
+func (e *examination) gaps(ctx context.Context, rights []privilege.Right) (setup.Gaps, error) {
 	gaps, err := setup.Lacking(ctx, e.DB, e.config.Schema, rights)
 	if err == nil && gaps.Outdated {
 		return setup.Gaps{}, setup.ErrOutdated

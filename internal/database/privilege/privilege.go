@@ -1,38 +1,11 @@
-package migrations
+// Package privilege lists the objects of the schema, and the rights that each purpose of a database role needs on them.
+// Package migrations grants these rights, and the checks at startup look for them.
+package privilege
 
 import (
 	"slices"
 	"strings"
 )
-
-// Purpose is what a database role is for.
-type Purpose string
-
-const (
-	// Writer is a service that publishes events with its business transactions. It reads no payload, not even its own.
-	Writer Purpose = "writer"
-	// Relay takes events to Kafka.
-	Relay Purpose = "relay"
-	// Consumer handles events. It needs Writer as well where its handlers publish.
-	Consumer Purpose = "consumer"
-	// Operator is a person, or a process that drives replays. It repairs parked events and dead letters, explains findings and
-	// refills consumers. It can read payloads.
-	Operator Purpose = "operator"
-	// Retention deletes settled, old rows. No other purpose may delete events.
-	Retention Purpose = "retention"
-	// Reconcile compares outbox, topics and inboxes, keeps the ledger, and resends events that are missing in topics.
-	Reconcile Purpose = "reconcile"
-	// Erasure is an Operator that also erases events. No other purpose may change an event or the audit.
-	Erasure Purpose = "erasure"
-	// Peer is another service that reconciles and traces its events here. It changes nothing, and reads no payload or key. It does
-	// read the metadata in the outbox, error texts and the audit. To refill a consumer here, its role needs Operator as well.
-	Peer Purpose = "peer"
-)
-
-// Purposes lists the purposes of a service's own roles except Erasure, so a role that has all of them still cannot change an event.
-var Purposes = []Purpose{Writer, Relay, Consumer, Operator, Retention, Reconcile}
-
-func allPurposes() []Purpose { return append(slices.Clone(Purposes), Erasure, Peer) }
 
 // The values of Right.Kind.
 const (
@@ -49,14 +22,14 @@ type Right struct {
 	Columns   []string // nil = the whole table
 }
 
-// Rights returns the rights that a purpose needs. Grants gives exactly these, plus usage of the schema.
-func Rights(purpose Purpose) []Right {
-	list := slices.Clone(rights[purpose])
+// Of returns the rights that a migrations.Purpose needs. migrations.Grants gives exactly these, plus usage of the schema.
+func Of[P ~string](purpose P) []Right {
+	list := slices.Clone(rights[string(purpose)])
 	if len(list) == 0 {
 		return nil
 	}
-	if purpose == Erasure {
-		list = slices.Concat(rights[Operator], list)
+	if purpose == "erasure" {
+		list = slices.Concat(rights["operator"], list)
 	}
 	for _, function := range commonFunctions {
 		list = append(list, on(function, "EXECUTE")...)
@@ -70,7 +43,7 @@ func on(object, privileges string, columns ...string) []Right {
 	switch {
 	case strings.HasSuffix(object, ")"):
 		kind = Function
-	case slices.Contains(sequences, object):
+	case slices.Contains(Sequences, object):
 		kind = Sequence
 	}
 	var list []Right
@@ -82,7 +55,7 @@ func on(object, privileges string, columns ...string) []Right {
 
 // The objects of the schema that rights apply to.
 var (
-	tables = []string{
+	Tables = []string{
 		"aggregate_version", "audit", "erased_event", "external_effect", "external_unknown", "inbox", "inbox_duplicate", "inbox_key", "inbox_offset", "inbox_suspect",
 		"inbox_topic", "ledger_control", "ledger_explanation",
 		"ledger_finding", "ledger_part", "ledger_repair", "ledger_resend", "ledger_run", "ledger_seen", "outbox", "outbox_cleaned",
@@ -96,7 +69,7 @@ var (
 		"ledger_current", "ledger_history", "ledger_listing",
 		"outbox_log", "inbox_cursor", "inbox_lag", "inbox_stuck", "outbox_copy", "process_presence", "outbox_kafka", "inbox_unapplied_version",
 	}
-	sequences = []string{
+	Sequences = []string{
 		"audit_id_seq", "inbox_duplicate_id_seq", "inbox_sequence", "ledger_finding_id_seq", "ledger_tally_id_seq", "outbox_parked_entry_seq",
 		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq", "ledger_run_number_seq",
 	}
@@ -114,9 +87,9 @@ var (
 		"release_call(text, text, uuid, integer)", "sequences_in_use(boolean)",
 		"take_call(text, text, text, text, bytea, uuid, interval, timestamptz, bigint, integer, boolean, text, bytea, boolean, interval, boolean)",
 	}
-	// privateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
+	// PrivateFunctions are revoked from PUBLIC, which gets them back from a dump without privileges. Triggers are among them, because
 	// a role could attach one to a table of its own.
-	privateFunctions = []string{
+	PrivateFunctions = []string{
 		"renew_transaction_ids()", "renew_rows()", "renew_statistics()", withdrawRefill, readRecent, reopenHandled, writtenBefore,
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
@@ -124,7 +97,7 @@ var (
 		"begin_reading()", "guard_presence()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
 		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
 	}
-	functions = slices.Concat(commonFunctions, privateFunctions)
+	Functions = slices.Concat(commonFunctions, PrivateFunctions)
 )
 
 const (
@@ -155,8 +128,8 @@ const (
 //
 // Locking a row needs the right to update one of its columns. A role that only locks gets a harmless column: outbox.shard is
 // generated, a constraint keeps ledger_control.one true, and inbox_key.since decides nothing. Retention's inbox.consumer is the exception.
-var rights = map[Purpose][]Right{
-	Writer: slices.Concat(
+var rights = map[string][]Right{
+	"writer": slices.Concat(
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		// A writer reads these columns to name a conflict, and to check a commit whose answer was lost.
 		on("outbox", "SELECT", "position event_id topic aggregate_type aggregate_id aggregate_version event_type shard created_at"),
@@ -169,7 +142,7 @@ var rights = map[Purpose][]Right{
 		on("outbox_series", "SELECT"), on("outbox_series", "INSERT", "topic event_type key"), on("outbox_series", "UPDATE", "ticked_until next_at"),
 		on("schema_version", "SELECT"),
 	),
-	Relay: slices.Concat(
+	"relay": slices.Concat(
 		on("outbox_timer", "SELECT", "id due_at retry_at failures"), on("outbox_timer_id_seq", "SELECT"), on("fire_timers(bigint[], bigint)", "EXECUTE"),
 		on("outbox_series", "SELECT", "next_at"), // for the metrics
 		on("outbox", "SELECT"), on(readRecent, "EXECUTE"),
@@ -209,7 +182,7 @@ var rights = map[Purpose][]Right{
 		on("replay", "SELECT", "id state"),
 		on("replay_event", "SELECT", "replay_id result"),
 	),
-	Consumer: slices.Concat(
+	"consumer": slices.Concat(
 		on("inbox", "SELECT DELETE"), // it deletes what it wrote in the same transaction, when a batch comes apart
 		on("inbox", "INSERT", "consumer event_id state topic kafka_partition kafka_offset record_time payload_hash attempts rounds deaths due_at record_key payload headers error_class first_error last_error stack fingerprint key_hash sequence"),
 		on("inbox", "UPDATE", "state attempts deaths due_at record_key payload headers error_class first_error last_error stack fingerprint updated_at claim rounds key_hash"),
@@ -242,7 +215,7 @@ var rights = map[Purpose][]Right{
 		on("inbox_call", "SELECT INSERT UPDATE DELETE"), on("inbox_rate", "SELECT INSERT UPDATE"),
 		on("schema_version", "SELECT"),
 	),
-	Operator: slices.Concat(
+	"operator": slices.Concat(
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_status", "SELECT"),
 		on("outbox_relay", "SELECT"), on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"),
 		on("outbox_parked", "SELECT"),
@@ -290,7 +263,7 @@ var rights = map[Purpose][]Right{
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),
 		on("schema_version", "SELECT"),
 	),
-	Erasure: slices.Concat( // in addition to the rights of Operator
+	"erasure": slices.Concat( // in addition to the rights of Operator
 		on("erased_event", "SELECT"), on("erased_event", "INSERT", "event_id topic kafka_partition kafka_offset payload_hash"),
 		on("outbox", "UPDATE", "payload metadata"), on("outbox_discard", "SELECT"),
 		on("outbox_parked", "INSERT", "shard position event_id topic partition_key aggregate_type aggregate_id state blocks"),
@@ -300,7 +273,7 @@ var rights = map[Purpose][]Right{
 		on("ledger_repair", "UPDATE", "reason"), on("ledger_resend", "UPDATE", "detail"),
 		on("retention_archive", "SELECT"), on("inbox_stuck", "UPDATE", "last_error"),
 	),
-	Peer: slices.Concat(
+	"peer": slices.Concat(
 		// Reconciliation and retention follow the consumers.
 		on("inbox", "SELECT", inboxFacts, "error_class last_error fingerprint owner corrected_by replay_id sequence"),
 		on("inbox", "SELECT", "handled_before"),
@@ -317,7 +290,7 @@ var rights = map[Purpose][]Right{
 		on("external_unknown", "SELECT"),
 		on("schema_version", "SELECT"),
 	),
-	Retention: slices.Concat(
+	"retention": slices.Concat(
 		on("inbox_lag", "SELECT"),                                      // for the metrics
 		on("outbox", "SELECT DELETE"), on("outbox", "UPDATE", "shard"), // to lock it
 		// Restoring an archive is left to the owner, because it writes rows under its own transaction ids.
@@ -346,7 +319,7 @@ var rights = map[Purpose][]Right{
 		on("audit", "SELECT", "id at detail"), on("audit", "INSERT", auditEntry), on("audit", "DELETE"), // of its age
 		on("schema_version", "SELECT"),
 	),
-	Reconcile: slices.Concat(
+	"reconcile": slices.Concat(
 		on("inbox_lag", "SELECT"), // for the metrics
 		on("outbox", "SELECT"), on("outbox_receipt", "SELECT"), on("outbox_receipt_batch", "SELECT"), on("outbox_parked", "SELECT"),
 		on("outbox_shard", "SELECT"), on("outbox_lane", "SELECT"), on("outbox_relay", "SELECT"), on("outbox_pause", "SELECT"),
