@@ -78,7 +78,7 @@ func (r *Router) Health(ctx context.Context) error {
 	} else if !full {
 		errs = append(errs, r.parkedHealth(ctx, declared))
 	}
-	errs = append(errs, r.relayHealth(), r.middleware.Health())
+	errs = append(errs, r.relayHealth(), r.lost.Health())
 	consumers := r.monitor.Consumers()
 	for _, name := range slices.Sorted(maps.Keys(consumers)) {
 		if hung := consumers[name].Stats().Hung; hung > 0 {

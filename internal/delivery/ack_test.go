@@ -8,7 +8,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
+	"github.com/millrace-go/millrace/internal/delivery/secondstage"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -29,7 +30,7 @@ func answerTo(msg *message.Message) answer {
 type inFlight struct {
 	*scene
 	received *message.Message
-	shared   *delivery.Middleware
+	shared   *lostcontext.Tracker
 	gone     chan struct{} // closing it ends the subscriber's wait
 	answered chan answer
 }
@@ -40,8 +41,8 @@ func newInFlight(ctx context.Context, t *testing.T) *inFlight {
 	f.start(placed)
 	closing, out := make(chan struct{}), make(chan *message.Message)
 	close(closing)
-	f.shared = delivery.NewMiddleware(closing, watermill.NopLogger{})
-	source, err := delivery.NewSubscription(f.config, topic, nil, f.shared)
+	f.shared = lostcontext.NewTracker(closing, watermill.NopLogger{})
+	source, err := secondstage.NewSubscription(f.config, topic, nil, f.shared)
 	require.NoError(t, err)
 	go func() {
 		msg := record(ctx, "e1", "{}")

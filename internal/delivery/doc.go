@@ -5,29 +5,27 @@
 //	attempt   The handler runs in the transaction of the event's inbox row. A failed attempt is retried.
 //	settle    An event that has not taken effect is parked, becomes a dead letter, or is delivered again.
 //
-// A [Consumer] runs the steps in order, and a [Delivery] carries the state from step to step. On a user's router, [Subscription.Emit]
-// sends the message, and the pipeline's Middleware calls [Subscription.Serve]. Under Consume, Millrace's own router calls
-// [Consumer.Handle]. Package middleware wraps single steps for a user's own chain.
+// A [Consumer] runs the steps in order, and a [Delivery] carries the state from step to step. Each step also works alone, as a Watermill
+// middleware. The core does not know how a message has reached it: a caller chooses [Rules], and may take part through a [Way].
+// DESIGN.md lists the callers.
 //
 // # The order in which to read the files
 //
-// The way of an ordinary event:
+// The path of an ordinary event:
 //
 //  1. consumer.go, delivery.go and result.go connect the steps.
 //  2. identify.go and admit.go are the first two steps.
 //  3. retry.go, attempt.go, effect.go, effect_run.go and routes.go make the attempts.
-//  4. settler.go and settle.go end the delivery, with park.go, dead_letter.go and redeliver.go.
-//  5. subscription.go, message_state.go and middleware.go connect all that to a user's router.
+//  4. settler.go and settle.go end the delivery, with arrival.go, park.go, dead_letter.go and redeliver.go.
+//  5. way.go, handover.go and progress.go have what callers may add.
 //
 // Each other group adds one feature. Read it when you need it, and begin with the file that is named here:
 //
-//	no_transaction.go  consumers without a transaction; other_stage.go has the switch to transactions
-//	follow_up.go       the events that a handler writes
-//	call_state.go      rate limits, and calls to other systems
-//	unrouted.go        events without a route
-//	slice_taker.go     several events in one call of a handler
-//	crash_guard.go     events that crash the process
-//	own_chain.go       a user's own chain; paused_chain.go has its wait during a pause
+//	follow_up.go    the events that a handler writes
+//	call_state.go   rate limits, and calls to other systems
+//	unrouted.go     events without a route
+//	slice_taker.go  several events in one call of a handler
+//	crash_guard.go  events that crash the process
 //
 // The remaining files are helpers that need no order, such as outage.go, error_text.go and trace.go.
 //
@@ -40,7 +38,7 @@
 //   - A permit allows one attempt to run within a limit, such as the consumer's Parallelism.
 //   - A claim is a process's right to deliver a parked event. A lease is its right to make an event's call. Both end after a time, and a
 //     renewal extends that time.
-//   - A stop is a shutdown or a rebalance. It ends a delivery's waits with errStopping, and lets a running handler finish.
+//   - A stop is a shutdown or a rebalance. It ends a delivery's waits with ErrStopping, and lets a running handler finish.
 //   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts once that context has ended,
 //     by a cut or otherwise, because the handler may have hidden the error of a cancelled call (late_success.go).
 //   - An infrastructure error, such as an outage of the database, is not the event's fault and uses up no attempt. It is doubtful if the
@@ -67,10 +65,11 @@
 //
 //	the record                                  its row id
 //	has the event_id "42"                       "42"
-//	has no event_id, but a UUID                 the UUID on a user's router with a transaction, and otherwise a derived id
+//	has no event_id, but a UUID                 the UUID if the caller uses [TakeUUID], and otherwise a derived id
 //	has neither                                 a derived id: "derived:" and a hash of topic, partition, offset, time and payload
 //	has "42" again, but with another payload    "mismatch:" and a hash, as a dead letter
-//	the same, with NoTransaction                a spare id: "derived:" and a hash of "42", topic and payload; the handler runs
+//
+// A caller can choose another row id with UseRowID.
 //
 // # Texts and names that must stay
 //

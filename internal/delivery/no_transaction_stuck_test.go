@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
@@ -15,7 +16,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/repetition"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/firststage"
+	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/migrations"
@@ -48,9 +50,9 @@ func newWatched(t *testing.T) *watched {
 // restart replaces the process, as after a kill.
 func (w *watched) restart() {
 	var err error
-	w.consumer, err = delivery.NewNoTransaction(delivery.NoTransactionConfig{Config: w.config, Topic: topic, Middleware: delivery.NewMiddleware(nil, w.log)})
+	w.consumer, err = firststage.NewSubscription(firststage.Config{Config: w.config, Topic: topic, Lost: lostcontext.NewTracker(nil, w.log)})
 	require.NoError(w.t, err)
-	w.look, w.ahead = w.consumer.Looker(), 0
+	w.look, w.ahead = w.consumer.NewStuckWatch().Look, 0
 }
 
 // after lets the process look once that time has passed, and returns what an operator sees.
@@ -84,7 +86,21 @@ func (w *watched) count(table string) int {
 	return testkit.Scan[int](w.t, w.db, "select count(*) from millrace."+table)
 }
 
-func failing(msg *message.Message) { delivery.NackWith(msg, errDeclined) }
+// nackWith answers a message like a router with the pipeline's Middleware, whose handler has returned err.
+func nackWith(msg *message.Message, err error) {
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	source := make(oneMessage, 1)
+	source <- msg
+	router.AddHandler("handler", topic, source, "", nil, func(msg *message.Message) ([]*message.Message, error) {
+		defer close(source) // a router ends with its last handler
+		return firststage.ErrorNoteOf(msg).Around(func(*message.Message) ([]*message.Message, error) { return nil, err }, msg)
+	})
+	if err := router.Run(context.Background()); err != nil {
+		panic(err)
+	}
+}
+
+func failing(msg *message.Message) { nackWith(msg, errDeclined) }
 
 func TestAnEventThatIsSetAsideIsADeadLetterWithoutARecord(t *testing.T) {
 	t.Parallel()
@@ -108,7 +124,7 @@ func TestAnEventThatIsSetAsideIsADeadLetterWithoutARecord(t *testing.T) {
 	w.after(5 * time.Second)
 	require.Zero(t, w.count("outbox")+w.count("inbox_stuck"))
 
-	w.deliver(record(t.Context(), "e2", "{}"), func(msg *message.Message) { delivery.NackWith(msg, event.Permanent(errDeclined)) })
+	w.deliver(record(t.Context(), "e2", "{}"), func(msg *message.Message) { nackWith(msg, event.Permanent(errDeclined)) })
 	require.Equal(t, 1, w.count("outbox"), "a permanent error keeps its record")
 }
 
@@ -210,7 +226,7 @@ func TestTheLogOfAnEndlessNackNamesOnlyWhatApplies(t *testing.T) {
 	require.Regexp(t, "`millrace dlq set-aside --consumer billing --reason REASON -- '-a b'`.*Add the pipeline's Middleware.*has 64 shards", line("-a b", nacking))
 
 	testkit.Exec(t, w.db, "delete from millrace.outbox_shard where shard > 0")
-	long := line("e1", func(msg *message.Message) { delivery.NackWith(msg, errors.New(strings.Repeat("x", 5000))) })
-	require.Contains(t, long, delivery.ParkForADay)
+	long := line("e1", func(msg *message.Message) { nackWith(msg, errors.New(strings.Repeat("x", 5000))) })
+	require.Contains(t, long, firststage.ParkForADay)
 	require.NotRegexp(t, "shards|Add the pipeline's Middleware", long)
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/firststage"
+	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -22,24 +24,24 @@ import (
 // withoutTx is a consumer with NoTransaction. The test plays its subscriber and its router.
 type withoutTx struct {
 	*scene
-	consumer   *delivery.NoTransaction
+	consumer   *firststage.Subscription
 	stop, gone chan struct{}
 	runs       []string // the UUIDs that the router has got
 }
 
 func newWithoutTx(t *testing.T) *withoutTx {
 	t.Helper()
-	return newScene(t).withoutTx(delivery.NewMiddleware(nil, watermill.NopLogger{}))
+	return newScene(t).withoutTx(lostcontext.NewTracker(nil, watermill.NopLogger{}))
 }
 
-func (s *scene) withoutTx(shared *delivery.Middleware) *withoutTx {
+func (s *scene) withoutTx(shared *lostcontext.Tracker) *withoutTx {
 	s.t.Helper()
 	w := &withoutTx{scene: s, stop: make(chan struct{}), gone: make(chan struct{})}
 	w.park = delivery.Park{MaxRounds: 5, MinDelay: time.Millisecond}
 	w.start(placed)
 	w.config.Routes, w.config.Calls.ClaimTime, w.config.Settler.MaxCrashes = nil, time.Hour, delivery.NoCrashLimit
 	var err error
-	w.consumer, err = delivery.NewNoTransaction(delivery.NoTransactionConfig{Config: w.config, Topic: topic, Parks: true, Middleware: shared})
+	w.consumer, err = firststage.NewSubscription(firststage.Config{Config: w.config, Topic: topic, Parks: true, Lost: shared})
 	require.NoError(s.t, err)
 	return w
 }
@@ -303,10 +305,10 @@ func TestWithoutATransactionAnEventWithATakenIDHasACrashNote(t *testing.T) {
 	t.Parallel()
 	w := newWithoutTx(t)
 	w.deliver(record(t.Context(), "e1", "first"), acking)
-	config := delivery.NoTransactionConfig{Config: w.config, Topic: topic, Middleware: delivery.NewMiddleware(nil, watermill.NopLogger{})}
+	config := firststage.Config{Config: w.config, Topic: topic, Lost: lostcontext.NewTracker(nil, watermill.NopLogger{})}
 	config.Settler.MaxCrashes = 3
 	var err error
-	w.consumer, err = delivery.NewNoTransaction(config)
+	w.consumer, err = firststage.NewSubscription(config)
 	require.NoError(t, err)
 	var notes int
 	w.deliver(record(t.Context(), "e1", "second"), func(msg *message.Message) {

@@ -12,6 +12,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
+	"github.com/millrace-go/millrace/internal/delivery/secondstage"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -20,7 +22,7 @@ import (
 // that has stopped.
 func (s *scene) pass(msg *message.Message, chain func(*message.Message)) answer {
 	s.t.Helper()
-	subscription, err := delivery.NewSubscription(s.config, topic, nil, delivery.NewMiddleware(nil, watermill.NopLogger{}))
+	subscription, err := secondstage.NewSubscription(s.config, topic, nil, lostcontext.NewTracker(nil, watermill.NopLogger{}))
 	require.NoError(s.t, err)
 	out, stop := make(chan *message.Message), make(chan struct{})
 	if chain == nil {
@@ -113,7 +115,7 @@ func TestASubscriptionEmitsNothingDuringAnOutage(t *testing.T) {
 	require.NoError(t, away.Close())
 	s.config.Outage = delivery.NewOutage(away, t.Context().Done(), watermill.NopLogger{})
 	s.config.Outage.Notice(inbox.ErrInfrastructure)
-	subscription, err := delivery.NewSubscription(s.config, topic, nil, delivery.NewMiddleware(nil, watermill.NopLogger{}))
+	subscription, err := secondstage.NewSubscription(s.config, topic, nil, lostcontext.NewTracker(nil, watermill.NopLogger{}))
 	require.NoError(t, err)
 	ending, end := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer end()

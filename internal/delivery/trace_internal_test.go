@@ -12,7 +12,7 @@ import (
 func TestNoTracerAllocatesNothing(t *testing.T) {
 	var effect EffectConfig
 	apply := func(d *Delivery) (Result, error) {
-		effect.report(d, inbox.Applied, nil)
+		effect.Report(d, inbox.Applied, nil)
 		return Result{Ending: Applied}, nil
 	}
 	d, retry := New(event.New("x", nil)), Retry{}.WithDefaults()

@@ -11,10 +11,14 @@ import (
 	"crypto/sha256"
 	"fmt"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/firststage"
+	"github.com/millrace-go/millrace/internal/delivery/secondstage"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -90,4 +94,18 @@ func (p *Publisher) linkDerived(d *draft) error {
 	d.Metadata[header.CopyPrefixKey] = prefix
 	_, err := txcontext.From(ctx).SQL.ExecContext(ctx, postgres.Statement(listCopySQL, p.schema), prefix, d.original)
 	return err
+}
+
+// NotePoisoned tells a consumer on a user's router if a PoisonQueue publishes its message. Call it for each published message.
+//
+// comesAgain means that the consumer will refuse the PoisonQueue's ack. Do not write the copy then: its repair would double the effect.
+func NotePoisoned(msg *message.Message) (comesAgain bool) {
+	failedOn := header.FailedOn(msg.Metadata)
+	if failedOn == "" {
+		return false
+	}
+	if refuses, sent := secondstage.RefusesPoisonAck(msg, failedOn); sent {
+		return refuses
+	}
+	return firststage.NotePoisoned(msg, failedOn)
 }

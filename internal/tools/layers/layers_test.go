@@ -61,6 +61,8 @@ func TestWrongImportsAreFound(t *testing.T) {
 		{graph{"./inbox/internal/new": {"./internal/delivery"}}, "does not lie below"},
 		{graph{"./internal/delivery": {"./middleware"}}, "does not lie below"},
 		{graph{"./internal/new": {"./inbox"}}, "does not lie below"},
+		{graph{"./internal/delivery": {"./internal/delivery/firststage"}}, "does not lie below"},
+		{graph{"./internal/delivery/secondstage": {"./internal/delivery/firststage"}}, "does not lie below"},
 		{graph{"./pipeline": {"./console"}}, "does not lie below"},
 		{graph{"./new": nil}, "has no layer"},
 		{graph{"./pipeline": {"./internal/tools/service"}}, "starts no service"},

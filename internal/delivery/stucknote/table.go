@@ -1,7 +1,8 @@
-package delivery
-
+// Package stucknote shows operators the events that hold up their partition, and lets them set such an event aside.
+//
 // A stuck event has no inbox row that an operator could find. So its process keeps a note for it in the table inbox_stuck. Every 5 s, one
 // statement refreshes the notes of a topic, and returns those that an operator has set aside.
+package stucknote
 
 import (
 	"context"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
@@ -23,26 +25,26 @@ import (
 var stuckSQL string
 
 const (
-	// stuckPause is the time from an event's first failure to its note, and between two statements.
-	stuckPause = 5 * time.Second
-	// stuckNoteTime is how long a note counts after its last refresh. So the notes of a killed process expire.
-	stuckNoteTime = 3 * stuckPause
-	// maxRedelivery is the time without a delivery after which a stuck event is presumed to be another process's.
-	maxRedelivery = 5 * time.Minute
+	// Pause is the time from an event's first failure to its note, and between two statements.
+	Pause = 5 * time.Second
+	// noteTime is how long a note counts after its last refresh. So the notes of a killed process expire.
+	noteTime = 3 * Pause
+	// MaxRedelivery is the time without a delivery after which a stuck event is presumed to be another process's.
+	MaxRedelivery = 5 * time.Minute
 	// clearTimeout is short, because a shutdown waits for the deletion of the notes.
 	clearTimeout = 500 * time.Millisecond
-	// maxStuckError limits the bytes of an error's text in a note, and in the log line about a stuck event.
-	maxStuckError = 1 << 10
+	// MaxError limits the bytes of an error's text in a note, and in the log line about a stuck event.
+	MaxError = 1 << 10
 )
 
-var stuckNotesFail = outage.Lines{
+var notesFail = outage.Lines{
 	Begins: "Stuck events cannot be noted, so operators can neither list them nor set them aside; trying again",
 	Lasts:  "Stuck events still cannot be noted",
 	Ends:   "Stuck events can be noted again",
 }
 
-// stuckNote is an element of the argument of stuckSQL.
-type stuckNote struct {
+// Note describes a stuck event. It is an element of the argument of stuckSQL.
+type Note struct {
 	EventID       string `json:"event_id"`
 	SentID        string `json:"sent_id,omitempty"`
 	UUID          string `json:"message_uuid"`
@@ -53,12 +55,10 @@ type stuckNote struct {
 	State         string `json:"state"`
 	AgeMS         int64  `json:"age_ms"`
 	LastError     string `json:"last_error,omitempty"`
-
-	memo *memo // under NoTransaction, the memo that gets an operator's request
 }
 
-// stuckTable writes one set of notes for a consumer's topic. Only one goroutine may use it.
-type stuckTable struct {
+// Table writes one set of notes for a consumer's topic. Only one goroutine may use it.
+type Table struct {
 	db                      *sql.DB
 	schema, consumer, topic string
 	logger                  watermill.LoggerAdapter
@@ -72,20 +72,24 @@ type stuckTable struct {
 	failing outage.Log
 }
 
-func newStuckTable(db *sql.DB, schema, consumer, topic string, logger watermill.LoggerAdapter) *stuckTable {
-	return &stuckTable{db: db, schema: schema, consumer: consumer, topic: topic, logger: logger, id: uuid.NewString()}
+// NewTable returns a Table without notes.
+func NewTable(db *sql.DB, schema, consumer, topic string, logger watermill.LoggerAdapter) *Table {
+	return &Table{db: db, schema: schema, consumer: consumer, topic: topic, logger: logger, id: uuid.NewString()}
 }
 
-// update replaces the notes in the table, at most once in stuckPause. It returns the ids of the events that an operator has set aside.
-func (t *stuckTable) update(ctx context.Context, now time.Time, notes []*stuckNote) (requested []string) {
+// SweepLater has Update run once even without notes, when the notes of a process that was killed before now have expired.
+func (t *Table) SweepLater() { t.sweepAt = time.Now().Add(4 * noteTime) }
+
+// Update replaces the notes in the table, at most once in Pause. It returns the ids of the events that an operator has set aside.
+func (t *Table) Update(ctx context.Context, now time.Time, notes []*Note) (requested []string) {
 	isSweepDue := !t.sweepAt.IsZero() && now.After(t.sweepAt)
 	switch {
-	case now.Sub(t.wrote) < stuckPause: // too early for another statement
+	case now.Sub(t.wrote) < Pause: // too early for another statement
 	case len(notes) > 0:
 		t.wrote, t.hasNotes = now, true
 		var err error
 		if requested, err = t.refresh(ctx, notes); ctx.Err() == nil {
-			t.failing.Note(t.logger, stuckNotesFail, loggable(err))
+			t.failing.Note(t.logger, notesFail, delivery.Loggable(err))
 		}
 	case t.hasNotes, isSweepDue: // no event is stuck, but old notes may be left
 		t.wrote, t.hasNotes, t.sweepAt = now, false, time.Time{}
@@ -94,8 +98,8 @@ func (t *stuckTable) update(ctx context.Context, now time.Time, notes []*stuckNo
 	return requested
 }
 
-// close deletes the notes. ctx may have ended.
-func (t *stuckTable) close(ctx context.Context) {
+// Close deletes the notes. ctx may have ended.
+func (t *Table) Close(ctx context.Context) {
 	if t.hasNotes {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), clearTimeout)
 		defer cancel()
@@ -103,7 +107,7 @@ func (t *stuckTable) close(ctx context.Context) {
 	}
 }
 
-func (t *stuckTable) refresh(ctx context.Context, notes []*stuckNote) (requested []string, err error) {
+func (t *Table) refresh(ctx context.Context, notes []*Note) (requested []string, err error) {
 	requested, err = t.write(ctx, notes)
 	if !postgres.Unencodable(err) {
 		return requested, err
@@ -118,13 +122,13 @@ func (t *stuckTable) refresh(ctx context.Context, notes []*stuckNote) (requested
 	return t.write(ctx, notes)
 }
 
-func (t *stuckTable) clear(ctx context.Context) {
-	if _, err := t.write(ctx, []*stuckNote{}); err != nil {
-		t.logger.Debug("Cannot delete the notes of stuck events; they expire", watermill.LogFields{"error": Describe(err)})
+func (t *Table) clear(ctx context.Context) {
+	if _, err := t.write(ctx, []*Note{}); err != nil {
+		t.logger.Debug("Cannot delete the notes of stuck events; they expire", watermill.LogFields{"error": delivery.Describe(err)})
 	}
 }
 
-func (t *stuckTable) write(ctx context.Context, notes []*stuckNote) (requested []string, err error) {
+func (t *Table) write(ctx context.Context, notes []*Note) (requested []string, err error) {
 	document, err := json.Marshal(notes)
 	if err != nil {
 		return nil, err
@@ -133,5 +137,5 @@ func (t *stuckTable) write(ctx context.Context, notes []*stuckNote) (requested [
 	defer cancel()
 	scanID := func(id *string) []any { return []any{id} }
 	return postgres.Collect(ctx, t.db, scanID, postgres.Statement(stuckSQL, t.schema),
-		t.consumer, t.id, t.topic, string(document), stuckNoteTime.Milliseconds())
+		t.consumer, t.id, t.topic, string(document), noteTime.Milliseconds())
 }

@@ -1,4 +1,4 @@
-package delivery
+package secondstage
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -24,6 +26,11 @@ import (
 var renamedSQL string
 
 var (
+	deliveriesFail = outage.Lines{
+		Begins: "An event cannot be given to its handler; it is delivered again",
+		Lasts:  "Events still cannot be given to their handler",
+	}
+
 	acksUnrecorded = outage.Lines{
 		Begins: "An event was acknowledged, but the inbox has not recorded it",
 		Lasts:  "Events are still acknowledged that the inbox has not recorded",
@@ -56,11 +63,11 @@ type Subscription struct {
 	OwnSettings bool
 	Home        home.Homed
 
-	config     Config
+	config     delivery.Config
 	topic      string
 	script     transport.Scripted // nil outside the test kit
-	settler    *Settler
-	middleware *Middleware
+	settler    *delivery.Settler
+	lost       *lostcontext.Tracker
 	firstStage firstStageRows // finds the inbox rows that the consumer wrote while it had NoTransaction
 
 	// mistake is why the chain has last refused an event, until the inbox records one again.
@@ -71,17 +78,19 @@ type Subscription struct {
 }
 
 // NewSubscription returns the Subscription for a topic. broker is the subscriber that delivers the topic's new events.
-func NewSubscription(config Config, topic string, broker message.Subscriber, middleware *Middleware) (*Subscription, error) {
+func NewSubscription(config delivery.Config, topic string, broker message.Subscriber, lost *lostcontext.Tracker) (*Subscription, error) {
 	own := config.Settler
-	own.Publisher, own.MaxCrashes = nil, NoCrashLimit // the chain publishes dead letters and counts crashes
-	settler, err := NewSettler(own)
+	own.Publisher, own.MaxCrashes = nil, delivery.NoCrashLimit // the chain publishes dead letters and counts crashes
+	settler, err := delivery.NewSettler(own)
 	if err != nil {
 		return nil, err
 	}
 	script, _ := broker.(transport.Scripted)
 	return &Subscription{
-		config: config, topic: topic, script: script, settler: settler, middleware: middleware,
-		firstStage: firstStageRows{asking: make(Permits, lookupsAtOnce)},
+		config: config, topic: topic, script: script, settler: settler, lost: lost,
+		firstStage: firstStageRows{
+			db: settler.DB, schema: settler.Schema, consumer: config.Name, topic: topic, asking: make(delivery.Permits, lookupsAtOnce),
+		},
 	}, nil
 }
 
@@ -91,6 +100,12 @@ func (s *Subscription) Health() error {
 		return fmt.Errorf("events of %s wait, because the middleware does not fit its subscriber: %w", s.topic, *mistake)
 	}
 	return nil
+}
+
+// noteMistake logs why the chain has refused a message, from time to time, and keeps that for Health.
+func (s *Subscription) noteMistake(msg *message.Message, mistake error) {
+	s.misfits.Failed(s.settler.Logger, chainDiffers, mistake, delivery.LogKeys(msg, "").Fields())
+	s.mistake.Store(&mistake)
 }
 
 // Emit sends a copy of msg to the router through out, waits for the copy's ack or nack, and then acks or nacks msg. While the consumer
@@ -105,42 +120,37 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	ctx := msg.Context()
 	_, fromInbox := inbox.ReplayedFromContext(ctx) // the statement that fetched such an event has checked for a pause
-	stoppedInPause := !fromInbox && !s.settler.awaitResume(ctx, s.config.Name)
+	stoppedInPause := !fromInbox && !s.settler.AwaitResume(ctx, s.config.Name)
 	if stoppedInPause || s.config.Outage.Wait(ctx) != nil {
 		msg.Nack()
 		return
 	}
 	// The message may have no event_id of its own. chooseID then gives it one: its UUID, or the id under which the consumer has recorded
 	// it while it had NoTransaction.
-	if KnownByUUID(msg) {
-		if err := s.chooseID(msg); err != nil {
-			if !isStop(ctx, err) {
+	if delivery.KnownByUUID(msg) {
+		if err := s.firstStage.chooseID(msg); err != nil {
+			if !delivery.IsStop(ctx, err) {
 				s.config.Outage.Notice(err)
-				s.undelivered.Failed(s.settler.Logger, deliveriesFail, loggable(err), LogKeys(msg, s.config.Name).Fields())
+				s.undelivered.Failed(s.settler.Logger, deliveriesFail, delivery.Loggable(err), delivery.LogKeys(msg, s.config.Name).Fields())
 			}
 			msg.Nack()
 			return
 		}
 		ctx = msg.Context()
 	}
-	sent := msg.Copy()
-	state := &messageState{subscription: s, delivered: msg, ended: ctx.Done(), sent: sent, returned: make(chan struct{}, 1)}
+	state := newMessageState(s, msg)
 	// If the handler must get one event at a time, wait for this event's turn here. A later wait would use up the router's Timeout.
-	endReservation, err := state.reserveTopicPermit(ctx, fromInbox)
+	endReservation, err := s.config.ReserveTopicPermit(ctx, &state.handover, fromInbox)
 	if err != nil {
 		msg.Nack()
 		return
 	}
 	defer endReservation()
-	sent.SetContext(context.WithValue(ctx, messageStateKey{}, state))
-	// A user's middleware may drop the context before the message reaches the pipeline's Middleware. Middleware then calls
-	// HasNoTransaction to learn whether the handler may run without a transaction. HasNoTransaction has only the event_id to go by. So
-	// count this event_id as one that needs a transaction, until the message arrives with its context or is answered.
-	state.counted = sentEvent{id: msg.Metadata[event.IDKey], withTx: true}
-	s.middleware.count(state.counted, 1)
-	defer state.arrive() // ends that count, unless the middleware has done so
+	const withTx = true
+	state.transit.Begin(s.lost, msg.Metadata[event.IDKey], withTx)
+	defer state.transit.End() // unless the middleware has done so
 	select {
-	case out <- sent:
+	case out <- state.handover.Sent:
 	case <-stop:
 		msg.Nack()
 		return
@@ -150,55 +160,56 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 
 // passAnswer waits until the router has acked or nacked its copy, and then answers the subscriber's message. ctx is that message's context.
 func (s *Subscription) passAnswer(ctx context.Context, state *messageState, gone <-chan struct{}) {
-	msg := state.delivered
+	msg := state.handover.Delivered
 	select {
-	case <-state.sent.Acked():
-		if !state.awaitMiddleware(gone) { // a handler that calls Ack itself has not committed yet
+	case <-state.handover.Sent.Acked():
+		if !state.verdict.await(gone) { // a handler that calls Ack itself has not committed yet
 			return
 		}
 		if s.ackCounts(state) {
 			msg.Ack()
 			return
 		}
-	case <-state.sent.Nacked():
+	case <-state.handover.Sent.Nacked():
 		s.reportNack(ctx, state)
 	case <-gone:
 		return
 	}
-	ReturnUUID(msg)
+	delivery.ReturnUUID(msg)
 	msg.Nack()
 }
 
 // ackCounts reports whether the router's ack may be passed on. It always may if the inbox has recorded the event.
 func (s *Subscription) ackCounts(state *messageState) bool {
-	if state.recorded.Load() {
+	if state.verdict.isRecorded() {
 		s.mistake.Store(nil)
 		return true
 	}
-	return !state.refusesAck() && s.settleUnrecorded(state.delivered)
+	return !state.verdict.refusesAck() && s.settleUnrecorded(state.handover.Delivered)
 }
 
-// refusesAck reports whether the delivery was interrupted before the inbox has recorded the event. An ack then becomes a nack, because
-// middleware such as PoisonQueue may have turned the interruption's error into this ack.
-func (state *messageState) refusesAck() bool {
-	// The middleware sets state.interrupted when it wants a redelivery.
-	// released is set once Middleware.Hold has returned an error for any message.
-	interrupted := isClosed(state.ended) || state.interrupted.Load() || state.subscription.middleware.released.Load()
-	return interrupted && !state.recorded.Load()
+// RefusesPoisonAck is for a message that a PoisonQueue publishes, because it has failed on the topic failedOn. sent says whether a
+// Subscription has sent the message, and refuses whether that will refuse the PoisonQueue's ack.
+func RefusesPoisonAck(msg *message.Message, failedOn string) (refuses, sent bool) {
+	state := stateOf(msg.Context())
+	if state == nil || state.subscription.topic != failedOn {
+		return false, false
+	}
+	return state.verdict.refusesAck() && !delivery.IsClosed(state.handover.Delivered.Acked()), true
 }
 
 // reportNack tells Health and the log of a nack that the pipeline's Middleware has not reported itself. A nack during a stop is expected.
 func (s *Subscription) reportNack(ctx context.Context, state *messageState) {
-	msg := state.delivered
-	if !state.isUnderMiddleware() && !stopping(ctx) {
-		d := New(msg.CopyWithContext())
+	msg := state.handover.Delivered
+	if !state.isServed() && !delivery.Stopping(ctx) {
+		d := delivery.New(msg.CopyWithContext())
 		d.Identify(s.config.Name)
-		d.event.Delivery.Topic = s.topic
-		s.config.Activity.Nacked(d.forHealth())
+		nacked := d.ForHealth()
+		nacked.Topic = s.topic // only the router's copy is sure to name the topic
+		s.config.Activity.Nacked(nacked)
 	}
-	panicHasEscaped := state.runningMiddleware.Load() == 0 && state.panicked.Load() // middleware that is still running may yet count the panic
-	if panicHasEscaped && !stopping(ctx) {
-		s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, LogKeys(msg, s.config.Name).Fields())
+	if state.chain.hasEscapedPanic() && !delivery.Stopping(ctx) {
+		s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, delivery.LogKeys(msg, s.config.Name).Fields())
 	}
 }
 
@@ -206,16 +217,16 @@ func (s *Subscription) reportNack(ctx context.Context, state *messageState) {
 // mistake, and returns whether the ack may be passed on. If the event was waiting in the inbox for a retry, settleUnrecorded makes it a
 // dead letter. Without this step, the event's unfinished row would block the later events of its key for ever.
 func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
-	d := New(msg)
+	d := delivery.New(msg)
 	d.Identify(s.config.Name)
 	s.config.Activity.CountUnrecorded()
-	s.unrecorded.Failed(s.settler.Logger, acksUnrecorded, errUnrecorded, logFields(d.event, nil))
-	if !d.event.Replayed {
+	s.unrecorded.Failed(s.settler.Logger, acksUnrecorded, errUnrecorded, d.LogFields(nil))
+	if !d.Event().Replayed {
 		return true
 	}
-	err := s.settler.bury(&d, event.Permanent(errUnrecorded))
+	err := s.settler.Bury(&d, event.Permanent(errUnrecorded))
 	if err != nil {
-		s.settler.Logger.Error("Cannot give up an event; it is delivered again", loggable(err), logFields(d.event, nil))
+		s.settler.Logger.Error("Cannot give up an event; it is delivered again", delivery.Loggable(err), d.LogFields(nil))
 	}
 	return err == nil
 }
@@ -223,7 +234,8 @@ func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 // compareNames logs an error if the consumer seems to have been renamed by accident. With a plain Watermill subscriber, Dedup stores
 // inbox rows under the handler's name. With a pipeline's Subscriber, Dedup stores them under the subscriber's name. If only the handler's
 // name has rows, old events would not be recognised as duplicates. compareNames must run before the first event gets a row.
-func (s *Subscription) compareNames(ctx context.Context, handler string) {
+func (s *Subscription) compareNames(ctx context.Context) {
+	handler := message.HandlerNameFromCtx(ctx)
 	if handler == s.config.Name || roster.ValidateConsumer(handler) != nil {
 		return
 	}

@@ -1,4 +1,4 @@
-package delivery
+package firststage
 
 import (
 	"testing"
@@ -6,7 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -15,20 +18,11 @@ import (
 func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 	t.Parallel()
 	asked := []transport.Waiting{{ID: "first"}, {ID: "x", Key: []byte("k")}}
-	in := func(partition int32, id string) *Delivery {
-		d := &Delivery{noTx: &noTxDelivery{recorded: true}}
-		d.event.ID, d.event.Delivery.Partition = id, partition
-		return d
-	}
-	deliver := func(id string) func(*memory) {
-		return func(m *memory) {
-			d := in(1, id)
-			d.noTx.memo, _ = m.take(sameEvent{id: id})
-			m.putBack(d)
-		}
+	deliver := func(id string) func(*lookahead) {
+		return func(l *lookahead) { l.remove(id) }
 	}
 	for name, c := range map[string]struct {
-		during, after func(*memory) // the SELECT
+		during, after func(*lookahead) // the SELECT
 		places        []int64
 		key, uuid     string
 		known         bool
@@ -39,22 +33,22 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 		"another UUID":        {uuid: "the Unmarshaler's"},
 		"a copy meanwhile":    {during: deliver("x")},
 		"a copy afterwards":   {after: deliver("x")},
-		"a parking meanwhile": {during: (*memory).forgetLookahead},
-		"its time is over":    {after: func(m *memory) { m.partitions[0].lookahead.until = time.Now() }},
-		"it is used": {after: func(m *memory) {
-			known, _ := m.useLookahead(in(0, "x"), asked[1])
+		"a parking meanwhile": {during: (*lookahead).forget},
+		"its time is over":    {after: func(m *lookahead) { m.answers[0].until = time.Now() }},
+		"it is used": {after: func(m *lookahead) {
+			known, _ := m.use(0, asked[1])
 			require.True(t, known)
 		}},
 	} {
-		var m memory
-		expected := m.beginLookahead(in(0, "first"), asked[1:])
+		var m lookahead
+		expected := m.begin(0, asked[1:])
 		if c.during != nil {
 			c.during(&m)
 		}
 		if c.places == nil {
 			c.places = []int64{0, 1}
 		}
-		m.confirmLookahead(expected, asked, c.places)
+		m.confirm(expected, asked, c.places)
 		require.NotZero(t, expected.until)
 		expected.until = time.Now().Add(time.Hour)
 		if c.after != nil {
@@ -65,7 +59,7 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 		if c.key != "" {
 			own.Key = []byte(c.key)
 		}
-		known, _ := m.useLookahead(in(0, "x"), own)
+		known, _ := m.use(0, own)
 		require.Equal(t, c.known, known, name)
 	}
 }
@@ -84,7 +78,7 @@ func TestAskingForALoneEventKeepsItsPlan(t *testing.T) {
 func TestStatisticsAreRenewedOnlyWhileTheFirstRowsDouble(t *testing.T) {
 	t.Parallel()
 	grown := make(chan struct{}, 1)
-	n := &NoTransaction{config: NoTransactionConfig{Grown: grown}}
+	n := &inserter{grown: grown}
 	var signals []int64
 	for range 1000 {
 		if n.noteGrowth(100); len(grown) > 0 {
@@ -97,18 +91,15 @@ func TestStatisticsAreRenewedOnlyWhileTheFirstRowsDouble(t *testing.T) {
 
 func TestAnEventThatEntersOrLeavesTheInboxEndsAllAnswers(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(*Delivery){
-		"it is parked": func(d *Delivery) { d.noTx.noteStored() },
-		"it is replayed": func(d *Delivery) {
-			d.event.Replayed = true
-			d.noTx.owner.recall(d)
-		},
+	for name, change := range map[string]func(*visit){
+		"it is parked":   func(v *visit) { v.Stored(&v.d, &delivery.Settler{}, inbox.Disposition{State: inbox.StateParked}) },
+		"it is replayed": func(v *visit) { v.recall(true) },
 	} {
-		var consumer NoTransaction
-		d, next := &Delivery{noTx: &noTxDelivery{owner: &consumer}}, transport.Waiting{ID: "next"}
-		consumer.memory.beginLookahead(d, []transport.Waiting{next}).until = time.Now().Add(time.Hour)
-		change(d)
-		known, _ := consumer.memory.useLookahead(d, next)
+		var consumer Subscription
+		next := transport.Waiting{ID: "next"}
+		consumer.lookahead.begin(0, []transport.Waiting{next}).until = time.Now().Add(time.Hour)
+		change(newVisit(&consumer, event.New("x", nil), link{}))
+		known, _ := consumer.lookahead.use(0, next)
 		require.False(t, known, name)
 	}
 }

@@ -1,8 +1,8 @@
 package delivery
 
 // A replayed event blocks its key until it is handled. Usually a later event of that key is then stored behind it, and other keys overtake
-// both. But under NoTransaction without Park, a partition keeps its order. So the later event waits in its partition instead. That wait is
-// short, because a replay that fails is a dead letter again (no_transaction_failure.go).
+// both. But under Rules.AwaitsReplays, a partition keeps its order. So the later event waits in its partition instead. A caller with
+// that rule must keep the wait short: it gives a replayed event up again if that fails.
 
 import (
 	_ "embed"
@@ -21,13 +21,13 @@ var replayRunsSQL string
 // awaitReplay waits while a replay blocks the event's key, if the event must keep its place. failed is the error of its round. Call it
 // before the event is settled, which then finds the key free.
 func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
-	if d.noTx == nil || d.noTx.owner.config.Parks || !errors.Is(failed, inbox.ErrBlocked) {
+	if !s.rules.AwaitsReplays || !errors.Is(failed, inbox.ErrBlocked) {
 		return nil
 	}
 	d.pass.suspend() // the crash guard may have to run the replayed event alone
-	wait := s.waits.Wait(d.forHealth())
+	wait := s.waits.Wait(d.ForHealth())
 	defer wait.End()
-	untilStop, cancel := untilStopping(d.ctx, d.noTx.stop)
+	untilStop, cancel := untilStopping(d.ctx, d.Stop)
 	defer cancel()
 	for polls := 1; ; polls++ {
 		runs, err := s.replayRuns(d)
@@ -38,7 +38,7 @@ func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
 			break
 		}
 		if backoff.Sleep(untilStop, backoff.Doubled(polls, minFollowersPause, maxFollowersPause)) != nil {
-			return errStopping
+			return ErrStopping
 		}
 	}
 	d.pass, err = s.admit(d)
@@ -46,8 +46,8 @@ func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
 }
 
 func (s *Settler) replayRuns(d *Delivery) (runs bool, err error) {
-	permit := d.takeStatementPermit()
-	defer permit.give()
+	permit := d.TakeStatementPermit()
+	defer permit.Give()
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	record := d.event.Delivery

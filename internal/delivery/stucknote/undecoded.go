@@ -1,4 +1,4 @@
-package delivery
+package stucknote
 
 // A record whose Unmarshaler keeps asking to wait never reaches a consumer, and later records wait behind it. This file notes it as a
 // stuck event, in every way to consume. Once an operator has set it aside, its subscriber delivers it as an undecodable record, and the
@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -45,7 +46,7 @@ func (u *UndecodedRecords) Of(consumer, topic string) transport.Undecoded {
 	defer u.mu.Unlock()
 	key := [2]string{consumer, topic}
 	if u.topics[key] == nil {
-		table := newStuckTable(u.db, u.schema, consumer, topic, u.logger)
+		table := NewTable(u.db, u.schema, consumer, topic, u.logger)
 		u.topics[key] = &undecodedTopic{of: u, table: table, records: map[string]*undecodedRecord{}}
 	}
 	return u.topics[key]
@@ -73,11 +74,11 @@ func (u *UndecodedRecords) watch(ctx context.Context) {
 	for backoff.Sleep(ctx, time.Second) == nil {
 		for _, t := range u.all() {
 			now := time.Now()
-			t.setAside(t.table.update(ctx, now, t.stuck(now)))
+			t.setAside(t.table.Update(ctx, now, t.stuck(now)))
 		}
 	}
 	for _, t := range u.all() {
-		t.table.close(ctx)
+		t.table.Close(ctx)
 	}
 }
 
@@ -89,14 +90,14 @@ func (u *UndecodedRecords) all() map[[2]string]*undecodedTopic {
 
 type undecodedTopic struct {
 	of    *UndecodedRecords
-	table *stuckTable // only the watch uses it
+	table *Table // only the watch uses it
 
 	mu      sync.Mutex
 	records map[string]*undecodedRecord // by the id that the dead letter would get
 }
 
 type undecodedRecord struct {
-	note       stuckNote
+	note       Note
 	since, due time.Time       // of the first try, and of the next one
 	gone       <-chan struct{} // closed when the subscriber has lost the record
 	setAside   bool
@@ -107,10 +108,10 @@ func (t *undecodedTopic) Waits(gone <-chan struct{}, raw *message.Message, d eve
 	t.of.watchOnce.Do(t.of.startWatch)
 	id, hash, now := raw.Metadata[event.IDKey], sha256.Sum256(raw.Payload), time.Now()
 	wait, _ := transport.DecodeLater(d.Undecodable)
-	record := &undecodedRecord{since: now, due: now.Add(wait), gone: gone, note: stuckNote{
+	record := &undecodedRecord{since: now, due: now.Add(wait), gone: gone, note: Note{
 		EventID: id, UUID: id, Partition: &d.Partition, Offset: &d.Offset, State: "nacked",
 		PayloadHash: hash[:], AggregateHash: external.AggregateOf(raw.Metadata),
-		LastError: escape("the Unmarshaler asks to wait: "+Describe(d.Undecodable), maxStuckError),
+		LastError: delivery.Escape("the Unmarshaler asks to wait: "+delivery.Describe(d.Undecodable), MaxError),
 	}}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,15 +133,15 @@ func (t *undecodedTopic) Forget(id string) {
 	delete(t.records, id)
 }
 
-// stuck returns the notes of the records that have waited for stuckPause.
-func (t *undecodedTopic) stuck(now time.Time) (notes []*stuckNote) {
+// stuck returns the notes of the records that have waited for Pause.
+func (t *undecodedTopic) stuck(now time.Time) (notes []*Note) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, record := range t.records {
 		switch age := now.Sub(record.since); {
-		case isClosed(record.gone), now.Sub(record.due) > maxRedelivery: // another process has the record
+		case delivery.IsClosed(record.gone), now.Sub(record.due) > MaxRedelivery: // another process has the record
 			delete(t.records, id)
-		case age >= stuckPause:
+		case age >= Pause:
 			note := record.note
 			note.AgeMS = age.Milliseconds()
 			notes = append(notes, &note)

@@ -1,0 +1,221 @@
+package firststage
+
+// This file takes one message through the parts of its Subscription. deliver stands around the core's steps, and the core calls Attempt
+// and Stored from inside them.
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+// errRowAppeared means that a row with the event's id was inserted during the delivery. The message is delivered again, and that
+// delivery finds out whether the row is this event's. The error wraps ErrStopping, so it is neither logged nor counted as a failure.
+var errRowAppeared = fmt.Errorf("an inbox row with the event's id has appeared: %w", delivery.ErrStopping)
+
+// visit is one delivery of a message, and its delivery.Way.
+type visit struct {
+	delivery.Direct
+
+	of   *Subscription
+	d    delivery.Delivery
+	link link // to the router
+
+	// deliver sets these before the attempts.
+	place keyPlace // among the events of its key
+	id    rowID
+	memo  *memo
+
+	// The attempts and Stored set these.
+	owesRow  bool // the router has acked a new event, and deliver must still store its row
+	recorded bool // the inbox has the event's result
+	nacked   bool // the router's nack was passed on to the subscriber
+}
+
+func newVisit(of *Subscription, msg *message.Message, to link) *visit {
+	v := &visit{of: of, d: delivery.New(msg), link: to}
+	v.d.Way, v.d.Stop = v, to.stop
+	return v
+}
+
+// deliver lets the core admit, attempt and settle the identified event, and then stores the row of a handled one.
+func (v *visit) deliver(d *delivery.Delivery) error {
+	if v.of.config.KeyQueues && !d.Event().Replayed {
+		v.place = placeOf(d.Context())
+	}
+	// All partitions run at once, and many messages may have stepped aside. Without a limit, they could use up the server's connections.
+	d.Spare = v.place.spare()
+	v.id.choose(d, &v.of.table)
+	if !v.recall(d.Event().Replayed) {
+		return delivery.ErrStopping
+	}
+	defer v.putBack()
+	v.chooseIDForNote()
+	err := v.of.core.DeliverAlone(d)
+	switch {
+	case err != nil, v.recorded, v.nacked: // the event is delivered again or has its row, so there is nothing to store
+		return err
+	case v.owesRow:
+		waits, err := v.of.rows.store(d, &v.id, v.place, v.link.gone)
+		// If the event has a parked or blocked row, a refill has added that meanwhile. The inbox then delivers the event again. That
+		// delivery learns from the memo that the handler has run, and only marks the row as done.
+		if err == nil && !waits {
+			v.reportDone(inbox.Applied)
+		}
+		return err
+	case v.id.wasFree: // the core could not store the event, because a row with its id exists now; that row may be another event's
+		return errRowAppeared
+	}
+	return nil
+}
+
+// recall takes the event's memo. If a duplicate is being delivered, recall waits for that first. It returns false if a stop ends the wait.
+func (v *visit) recall(fromInbox bool) bool {
+	ctx := v.d.Context()
+	for {
+		var putBack <-chan struct{}
+		if v.memo, putBack = v.of.memos.take(v.id.key); v.memo != nil {
+			break
+		}
+		// The duplicate may only be waiting for its row, so have the key's rows written now. If that fails, the attempt finds it out.
+		v.place.awaitPrevious(ctx)
+		select {
+		case <-putBack:
+			continue
+		case <-ctx.Done():
+		case <-event.Stopping(ctx):
+		case <-v.link.stop:
+		}
+		return false
+	}
+	v.of.runs.resume(&v.memo.run)
+	if fromInbox {
+		v.of.lookahead.forget() // the inbox delivers events, so a replay or a refill may have blocked keys
+		v.memo.doubtSuccess(v.d.Row().Again)
+	}
+	v.id.recallSpare(v.memo.spareID)
+	return true
+}
+
+// putBack undoes recall. The memo goes back last, because a duplicate may continue at that moment.
+func (v *visit) putBack() {
+	v.of.lookahead.remove(v.d.Event().ID) // the event may have a row now, so a duplicate of it must ask the inbox
+	v.memo.spareID = v.id.spare
+	keep := !v.recorded && v.memo.hasProgress()
+	v.of.runs.suspend(&v.memo.run, keep)
+	v.of.memos.putBack(v.memo, keep)
+}
+
+// chooseIDForNote finds out early whether the event needs a spare id, if it will get a crash note. Under an id that another event has
+// taken, the crash guard would take the event for a duplicate, and count none of its crashes.
+func (v *visit) chooseIDForNote() {
+	d := &v.d
+	if mayHaveRow(d) || !v.of.core.WantsCrashNote(d) {
+		return
+	}
+	if v.of.config.Outage.Wait(d.Context()) != nil { // the delivery is stopping
+		return
+	}
+	permit := d.TakeStatementPermit()
+	defer permit.Give()
+	if _, err := v.id.findOwnRow(); err != nil { // the attempt asks again, and reports the error
+		v.of.table.logger.Debug("Cannot look up an event's id", d.LogFields(watermill.LogFields{"error": delivery.Describe(err)}))
+	}
+}
+
+// Attempt implements delivery.Way: it asks the inbox, and runs the handler. The row of a new event is stored later, by deliver, so that
+// the wait for that row holds no permit.
+func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Result, err error) {
+	defer func() {
+		// The core may now give the failed event a row, so the key's earlier events must have their rows first. Otherwise a kill
+		// would have them delivered again after this event.
+		if err != nil && !v.place.awaitPrevious(d.Context()) {
+			err = delivery.ErrOutOfOrder
+		}
+	}()
+	const requireID = false // a record without an event_id is handled too
+	if err := d.Refusal(requireID); err != nil {
+		return delivery.Result{}, err
+	}
+	needed, err := v.of.asker.needsWork(d, &v.id, v.place, v.memo.handled)
+	_, isCorrection := header.CorrectionOf(d.Event().Headers)
+	if needed && isCorrection && err == nil {
+		needed, err = v.of.asker.needsCorrection(d, v.place)
+	}
+	if err != nil {
+		return delivery.Result{}, err
+	}
+	if !needed {
+		return v.reportDone(inbox.Duplicate), nil
+	}
+	stopRenewing := claim.Keep(d.Context()) // the handler may have no time limit, and outlast the claim of a parked event
+	defer stopRenewing()
+	if !v.memo.handled { // otherwise the handler has succeeded earlier, and only the row is missing
+		if setAside, err := v.runHandler(); err != nil {
+			return v.failed(err, setAside)
+		}
+		v.memo.handled = true
+	}
+	v.owesRow = !mayHaveRow(d) && !isCorrection
+	if v.owesRow {
+		return delivery.Result{Ending: delivery.Applied}, nil
+	}
+	// The event has a row already, as a parked event or a dead letter, or it must close its original's row. Both need a transaction.
+	outcome, err := v.of.rows.finish(d, v.place, v.link.gone)
+	if err != nil {
+		return delivery.Result{}, err
+	}
+	if isCorrection {
+		v.of.lookahead.forget() // the original may be among the events that were found to be new
+	}
+	return v.reportDone(outcome), nil
+}
+
+// runHandler gives the event to the router. It returns nil if the router's ack counts. setAside means that an operator has asked to make
+// the event a dead letter.
+func (v *visit) runHandler() (setAside bool, err error) {
+	d, parks := &v.d, v.of.config.Parks
+	sent := forRouter(d, v.memo.nacked)
+	v.of.runs.begin(&v.memo.run, d, v.id.payloadHash()) // so that operators see the event if it gets stuck
+	err = v.of.router.run(d, sent, v.link)
+	if !parks && !errors.Is(err, delivery.ErrStopping) && delivery.IsClosed(sent.Nacked()) {
+		v.memo.nacked = sent
+	}
+	holdsUp := err != nil && !parks && !delivery.IsStop(d.Context(), err) // a consumer that parks is not stuck after a nack
+	return v.of.runs.end(&v.memo.run, err, holdsUp), err
+}
+
+// failed ends an attempt whose handler has failed with err. Either the core deals with the failure, or the subscriber gets the nack.
+func (v *visit) failed(err error, setAside bool) (delivery.Result, error) {
+	if forCore := v.of.nacks.errorForCore(&v.d, err, setAside); forCore != nil {
+		return delivery.Result{}, forCore
+	}
+	v.nacked = true
+	v.of.nacks.passOn(&v.d, err)
+	return delivery.Result{Ending: delivery.Nacked, Futile: true}, nil
+}
+
+// reportDone calls the hooks for an event whose row is done, and returns the attempt's Result.
+func (v *visit) reportDone(outcome inbox.Outcome) delivery.Result {
+	v.recorded = true
+	v.of.config.Effect.Report(&v.d, outcome, nil)
+	if outcome == inbox.Duplicate {
+		return delivery.Result{Ending: delivery.Duplicate}
+	}
+	return delivery.Result{Ending: delivery.Applied}
+}
+
+// Stored implements delivery.Way.
+func (v *visit) Stored(d *delivery.Delivery, settler *delivery.Settler, as inbox.Disposition) {
+	v.recorded = true
+	v.of.lookahead.forget() // the stored event may block its key
+	settler.CallOnDisposed(d, as)
+}

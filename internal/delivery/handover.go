@@ -1,0 +1,77 @@
+package delivery
+
+// A caller may stand between a subscriber and a router, and give the router a copy of each message. The router's middleware then calls
+// the core, and only the copy's context connects the two. This file has what travels in that context.
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Handover says that a message is a copy, which a caller has given to a router. It is safe for concurrent use.
+//
+// The router's middleware may begin several Deliveries for that copy. So the Handover also keeps what must outlast one of them.
+type Handover struct {
+	Consumer  string           // the consumer whose message this is
+	Delivered *message.Message // the subscriber's own message, which no middleware sees
+	Sent      *message.Message // the copy; the caller waits for its ack or nack
+	Owner     any              // lets the caller find its own state again
+
+	taken   sync.Once // sets handler
+	handler string    // the router's handler that has got the copy
+
+	reserved  reservation // the topic's permit, if the caller has taken it in advance
+	published atomic.Bool // a run of the handler has written to the outbox
+}
+
+type handoverKey struct{}
+
+// WithHandover returns the context for the copy.
+func WithHandover(ctx context.Context, h *Handover) context.Context {
+	return context.WithValue(ctx, handoverKey{}, h)
+}
+
+// HandoverOf returns nil unless the message with this context is such a copy. The Handover belongs to the first handler that asks for it.
+// That handler can pass its context on to another one, for example through a GoChannel, and the other handler gets nil.
+func HandoverOf(ctx context.Context) *Handover {
+	h, ok := ctx.Value(handoverKey{}).(*Handover)
+	if !ok {
+		return nil
+	}
+	handler := message.HandlerNameFromCtx(ctx)
+	h.taken.Do(func() { h.handler = handler })
+	if h.handler != handler {
+		return nil
+	}
+	return h
+}
+
+// consumer returns the consumer's name, or "" if h is nil.
+func (h *Handover) consumer() string {
+	if h == nil {
+		return ""
+	}
+	return h.Consumer
+}
+
+// notePublished remembers that a run of the handler has written to the outbox. h may be nil.
+func (h *Handover) notePublished() {
+	if h != nil {
+		h.published.Store(true)
+	}
+}
+
+// hasPublished reports whether notePublished was called. h may be nil.
+func (h *Handover) hasPublished() bool { return h != nil && h.published.Load() }
+
+// SubscribersAck returns the channel that is closed once the subscriber has an ack for msg. The ack of a copy reaches the subscriber only
+// after the transaction has ended.
+func SubscribersAck(msg *message.Message) <-chan struct{} {
+	if h := HandoverOf(msg.Context()); h != nil {
+		return h.Delivered.Acked()
+	}
+	return msg.Acked()
+}
