@@ -8,6 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -78,22 +79,22 @@ func (c *console) explainFinding(ctx context.Context, ch *change) error {
 	if !ch.apply {
 		return nil
 	}
-	return c.ledger.Explain(ctx, kind, subject, ch.by)
+	return ledgerdb.NewStore(c.db, c.config.Schema).Explain(ctx, kind, subject, ch.by)
 }
 
 // explainKind explains all open findings of a kind.
 func (c *console) explainKind(ctx context.Context, ch *change, kind string) error {
-	request := ledger.ExplainRequest{Kind: kind, DryRun: !ch.apply, By: ch.by}
+	request := ledgerdb.ExplainRequest{Kind: kind, DryRun: !ch.apply, By: ch.by}
 	if ch.apply {
 		request.ExpectRunID, request.Expect = ch.covered.RunID, new(int64(*ch.expect))
-		_, err := c.ledger.ExplainAll(ctx, request)
+		_, err := ledgerdb.NewStore(c.db, c.config.Schema).ExplainAll(ctx, request)
 		return err
 	}
 	// Only a further run adds findings, so the run and the count identify them.
 	if err := c.read(ctx, func(r *reader) { r.Row(ctx, newestRunSQL, nil, &ch.covered.RunID) }); err != nil {
 		return err
 	}
-	n, err := c.ledger.ExplainAll(ctx, request)
+	n, err := ledgerdb.NewStore(c.db, c.config.Schema).ExplainAll(ctx, request)
 	if err != nil {
 		return err
 	}

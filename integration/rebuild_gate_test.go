@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -38,7 +39,7 @@ func (s *system) forgotten(orders, versions int) {
 func (s *system) rebuild(consumer string, whenHeld func()) {
 	s.t.Helper()
 	l, err := ledger.New(s.db, ledger.Config{OnProgress: func(p ledger.Progress) {
-		if p.Pass == ledger.PassHold && p.Done == p.Total {
+		if p.Pass == ledgerdb.PassHold && p.Done == p.Total {
 			whenHeld()
 		}
 	}}, nil)

@@ -25,8 +25,8 @@
 //
 // # For operators
 //
-// [Ledger.Findings] lists the exceptions, and [Ledger.Explain] records why one is acceptable. [Ledger.ExplainAll] does that for a
-// whole kind or topic. [Ledger.Repair] sends missing events again, and [Ledger.Refill] gives a consumer the events that it has
+// [Ledger.Findings] lists the exceptions, and "millrace reconcile explain" records why one is acceptable.
+// [Ledger.Repair] sends missing events again, and [Ledger.Refill] gives a consumer the events that it has
 // missed.
 package ledger
 

@@ -11,8 +11,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/base/finite"
-	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/kafka"
@@ -35,7 +35,7 @@ var (
 	// ErrSum means that the counts of a run do not add up. Either rows were deleted during the run, or the ledger has a bug.
 	ErrSum = errors.New("the counts do not add up")
 	// ErrNotFound means that the run or finding does not exist. With errors.Is it also matches the ErrNotFound of outbox and inbox.
-	ErrNotFound = sentinel.New(sentinel.NotFound, "not found")
+	ErrNotFound = ledgerdb.ErrNotFound
 )
 
 // Ledger begins, drives and reports runs. It keeps no state of its own and is safe for concurrent use.
@@ -248,10 +248,12 @@ func (c Config) Validate() error {
 // Progress reports the progress of a run, a repair or a refill.
 type Progress struct {
 	RunID string
-	Pass  string // one of the Pass constants
+	// Pass is topic, event, operation, receipt, inbox, skipped, version, target or count in a run. In a repair it is repair, and in a
+	// refill archive, hold or refill.
+	Pass  string
 	Name  string // the source, target or consumer; empty for the whole pass
 	Done  int64  // rows, records, events or keys looked at in this pass
-	Total int64  // how many there are, for PassTopic, PassRepair, PassArchive, PassHold and PassRefill; 0 = not known, or no keys to hold
+	Total int64  // how many there are, in the pass topic, a repair or a refill; 0 = not known, or no keys to hold
 }
 
 // Consumer is a consumer and the topics it reads.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 // The kinds of findings. If several findings describe one fault, the first in this list stays open and the others become
@@ -35,7 +36,7 @@ const (
 // The states of findings.
 const (
 	FindingOpen      = "open"      // a person must act
-	FindingExplained = "explained" // a person gave the reason with Ledger.Explain
+	FindingExplained = "explained" // a person gave the reason with "millrace reconcile explain"
 	FindingPart      = "part"      // another finding describes the same fault
 )
 
@@ -66,15 +67,12 @@ type Finding struct {
 	FoundAt          time.Time  `json:"found_at"` // when a run first found it
 }
 
-// MaxPage is the largest number of findings or runs that one call returns.
-const MaxPage = 1000
-
 // FindingFilter selects findings of a run. The zero value selects the first 100.
 type FindingFilter struct {
 	Kind  string // "" = all
 	State string // "" = all
 	After int64  // the ID of the last one seen
-	Limit int    // 1 to MaxPage, default 100
+	Limit int    // 1 to 1000, default 100
 }
 
 func (f *FindingFilter) setDefaults() {
@@ -91,8 +89,8 @@ func (f FindingFilter) Validate() error {
 	if f.After < 0 {
 		errs = append(errs, errors.New("After is negative"))
 	}
-	if f.Limit < 1 || f.Limit > MaxPage {
-		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxPage))
+	if f.Limit < 1 || f.Limit > ledgerdb.MaxPage {
+		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, ledgerdb.MaxPage))
 	}
 	return errors.Join(errs...)
 }

@@ -118,7 +118,7 @@ func TestAnExplainedFaultStaysExplainedWhenItsRecordExpires(t *testing.T) {
 	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash) values ('projector', 'foreign', 'done', $1, 0, $2, '')`,
 		s.topic, foreign.Offset)
 	require.Equal(t, []string{"extra_in_topic " + place(foreign)}, found(s.run(s.config())))
-	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), "extra_in_topic", place(foreign), by))
+	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(foreign), by))
 	require.Empty(t, found(s.run(s.config())))
 	s.expire()
 	require.Empty(t, found(s.run(s.config())))
@@ -133,7 +133,7 @@ func TestTheExplanationOfALostEventCoversTheEffectAndTheGapThatFollow(t *testing
 	lost := s.record("o0-v2", "x", event.AggregateTypeKey, "order", event.AggregateIDKey, "o0", event.AggregateVersionKey, "2")
 	s.produce(lost)
 	require.Equal(t, []string{"extra_in_topic " + place(lost)}, found(s.run(s.bare())))
-	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), ledger.KindExtraInTopic, place(lost), by))
+	require.NoError(t, s.store().Explain(t.Context(), ledger.KindExtraInTopic, place(lost), by))
 
 	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('projector', 'o0-v2', 'done', $1, '')`, s.topic)
 	s.change("o0", 3)
@@ -158,7 +158,7 @@ func TestTheExplanationOfASecondIDDoesNotCoverTheLossOfTheFirst(t *testing.T) {
 	second := s.record("copy", "x", event.AggregateTypeKey, "order", event.AggregateIDKey, "o0", event.AggregateVersionKey, "2", event.TypeKey, "order.changed")
 	s.produce(second)
 	require.Equal(t, []string{"second_id " + place(second)}, found(s.run(s.bare())))
-	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), ledger.KindSecondID, place(second), by))
+	require.NoError(t, s.store().Explain(t.Context(), ledger.KindSecondID, place(second), by))
 
 	s.expire()
 	s.exec(`with lost as (delete from millrace.outbox where aggregate_version = 2 returning event_id)
@@ -240,7 +240,7 @@ func TestAFindingThatIsExplainedTwiceAtOnceCountsOnce(t *testing.T) {
 	testkit.Exec(t, lock, `select from millrace.ledger_run for update`)
 	ended := make(chan error, 2)
 	for range 2 {
-		go func() { ended <- s.ledger(s.bare()).Explain(context.Background(), "extra_in_topic", place(first), by) }()
+		go func() { ended <- s.store().Explain(context.Background(), "extra_in_topic", place(first), by) }()
 	}
 	require.Eventually(t, func() bool {
 		return value[int](s, `select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`) == 2

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -80,7 +81,7 @@ func TestCancellingAStoppedRefillFinishesOnlyTheKeysThatItHasBegun(t *testing.T)
 	defer interrupt()
 	config := s.bare()
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassHold && p.Done == 2 {
+		if p.Pass == ledgerdb.PassHold && p.Done == 2 {
 			interrupt()
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 var (
@@ -39,7 +40,7 @@ type IntendRequest struct {
 	RunID string
 	// Source limits the request to one source. The default is all sources.
 	Source string
-	// OperationIDs limits the request to these operations, 1 to MaxNamed of them. Nil means all.
+	// OperationIDs limits the request to these operations, 1 to 10,000 of them. Nil means all.
 	OperationIDs []string
 	// Limit is the maximum number of operations. The default, 0, means all.
 	Limit int64
@@ -115,7 +116,7 @@ func (l *Ledger) intend(ctx context.Context, request IntendRequest, write func(c
 	for after := int64(0); left > 0; {
 		page, err := postgres.Collect(ctx, l.db, func(f *found) []any {
 			return []any{&f.id, &f.Source, &f.ID, &f.AggregateType, &f.AggregateID, &f.AggregateVersion, &f.EventID}
-		}, l.query(intendNextSQL), run.id, request.Source, pq.Array(request.OperationIDs), after, min(left, MaxPage))
+		}, l.query(intendNextSQL), run.id, request.Source, pq.Array(request.OperationIDs), after, min(left, ledgerdb.MaxPage))
 		if err != nil {
 			return report, err
 		}
@@ -132,7 +133,7 @@ func (l *Ledger) intend(ctx context.Context, request IntendRequest, write func(c
 				report.Present++
 			}
 		}
-		if len(page) < MaxPage {
+		if len(page) < ledgerdb.MaxPage {
 			break
 		}
 	}

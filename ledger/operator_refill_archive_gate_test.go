@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/job"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -64,7 +65,7 @@ func TestARebuildTakesTheArchiveAndTheOutboxOnceAndInOrder(t *testing.T) {
 	require.Equal(t, []int64{23, 14, 1, 4, 0, 0}, []int64{report.Refilled, report.Archived, report.Erased, report.Keys, report.Present, report.Deleted})
 	require.Nil(t, report.DeletedBefore)
 	require.Empty(t, report.Unread)
-	require.Equal(t, []int64{25, 4, 23}, []int64{last[ledger.PassArchive].Done, last[ledger.PassHold].Done, last[ledger.PassRefill].Done})
+	require.Equal(t, []int64{25, 4, 23}, []int64{last[ledgerdb.PassArchive].Done, last[ledgerdb.PassHold].Done, last[ledgerdb.PassRefill].Done})
 	require.Equal(t, "o0-v1* o0-v2 o0-v3 o0-v4 o0-v5 o0-v6 o0-v7", s.queued(name, "o0"))
 	require.Equal(t, "o3-v1* o3-v2 o3-v4 o3-v5", s.queued(name, "o3"))
 	require.Equal(t, "discarded", value[string](s, "select state from millrace.inbox where consumer = $1 and event_id = 'o3-v3' and payload is null", name))
@@ -185,7 +186,7 @@ func TestARebuildReachesAPeerOnlyWithTheRightToWrite(t *testing.T) {
 	defer interrupt()
 	interrupted := writing
 	interrupted.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassRefill {
+		if p.Pass == ledgerdb.PassRefill {
 			interrupt()
 		}
 	}

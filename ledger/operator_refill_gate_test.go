@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -57,7 +58,7 @@ func TestAnInterruptedRefillGoesOnWithoutBreakingTheOrder(t *testing.T) {
 	defer cancel()
 	config := s.bare()
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassRefill && p.Done > 8 {
+		if p.Pass == ledgerdb.PassRefill && p.Done > 8 {
 			cancel()
 		}
 	}

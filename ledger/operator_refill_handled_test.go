@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -219,7 +220,7 @@ func TestARefillReleasesABinaryKeyOnceItIsComplete(t *testing.T) {
 	var due []bool
 	config := s.bare()
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassRefill {
+		if p.Pass == ledgerdb.PassRefill {
 			due = append(due, value[bool](s, "select due_at <= millrace.clock() from millrace.inbox"))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
@@ -268,7 +269,7 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 			p.count(e)
 			p.archive = archive
 		}
-		p.tell(PassArchive, read, total)
+		p.tell(ledgerdb.PassArchive, read, total)
 		return err
 	})
 	p.report.Archived, p.report.Unread = p.report.Found-before, archive.Damaged

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -164,7 +165,7 @@ func (r *refillRun) hold(ctx context.Context) error {
 		}
 		keys = keys[n:]
 		// The pass is reported even without keys, because callers wait for its end before they start the consumer.
-		r.tell(PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
+		r.tell(ledgerdb.PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
 	}
 	r.logger.Info("Refill holds all keys", fields)
 	return nil
@@ -236,7 +237,7 @@ func (r *refillRun) flush(ctx context.Context, c *chunk) error {
 		return err
 	}
 	*c = chunk{}
-	r.tell(PassRefill, min(r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found), r.report.Found)
+	r.tell(ledgerdb.PassRefill, min(r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found), r.report.Found)
 	return nil
 }
 

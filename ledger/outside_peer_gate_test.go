@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -131,7 +132,7 @@ func TestAPeerThatFailsDuringARunKeepsEvenProvenEvents(t *testing.T) {
 	require.Zero(t, s.deleted())
 
 	billing.exec(`alter table millrace.away rename to inbox`)
-	s.interruptIn(config, ledger.PassEvent)
+	s.interruptIn(config, ledgerdb.PassEvent)
 	require.EqualValues(t, pastEvents+1, s.run(config).Categories[ledger.Consumed])
 	require.EqualValues(t, pastEvents+1, s.deleted())
 }
@@ -318,7 +319,7 @@ func TestARunWithoutThePeerUnlocksNothingUntilThePeerIsForgotten(t *testing.T) {
 	report := s.run(s.with())
 	require.Equal(t, []string{"peer_unreachable billing"}, found(report))
 	require.EqualValues(t, 4, report.Categories[ledger.Unknown])
-	require.ErrorContains(t, s.ledger(s.with()).Explain(t.Context(), ledger.KindPeerUnreachable, "billing", by), "cannot balance")
+	require.ErrorContains(t, s.store().Explain(t.Context(), ledger.KindPeerUnreachable, "billing", by), "cannot balance")
 	require.Zero(t, s.deleted())
 
 	s.retire("billing/*")

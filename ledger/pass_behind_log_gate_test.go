@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -211,7 +212,7 @@ func TestAnExplainedGapIsNotFoundAgainFromTheConsumersStart(t *testing.T) {
 	s.expire()
 	lost := fmt.Sprintf("%s/%s/0/4", name, s.topic)
 	require.Equal(t, []string{"behind_log " + lost}, found(s.run(all)))
-	require.NoError(t, s.ledger(all).Explain(t.Context(), ledger.KindBehindLog, lost, by))
+	require.NoError(t, s.store().Explain(t.Context(), ledger.KindBehindLog, lost, by))
 
 	s.run(s.bare()) // it names another consumer
 	require.Empty(t, found(s.run(all)))
@@ -283,7 +284,7 @@ func TestARunAfterAPurgeAddsUpWhileEventsAreSent(t *testing.T) {
 	s.change("new", 1)
 	config := s.bare()
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassEvent {
+		if p.Pass == ledgerdb.PassEvent {
 			s.relay()
 		}
 	}
@@ -325,7 +326,7 @@ func TestAnExplainedMismatchHidesNoLossOfTheSameEvent(t *testing.T) {
 	s.produce(s.record("o-v1", "another body"))
 	s.relay()
 	report := s.run(s.config())
-	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), report.Anomalies[0].Kind, report.Anomalies[0].Subject, by))
+	require.NoError(t, s.store().Explain(t.Context(), report.Anomalies[0].Kind, report.Anomalies[0].Subject, by))
 	require.True(t, s.run(s.config()).Balanced)
 	s.wipe(func(r *kgo.Record) bool { return string(r.Value) != "another body" }) // the log's end is lost
 	require.False(t, s.run(s.config()).Balanced)
@@ -354,7 +355,7 @@ func TestAnExplanationIsNotOfAnotherRecordInATopicMadeAnew(t *testing.T) {
 	s.change("o", 1)
 	s.settled()
 	require.Len(t, found(s.run(s.bare())), 1)
-	require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), "extra_in_topic", place(known), by))
+	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(known), by))
 	require.Empty(t, found(s.run(s.bare())))
 	other := s.record("other", "y")
 	s.wipe(func(*kgo.Record) bool { return true })

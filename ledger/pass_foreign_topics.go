@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 //go:embed sql/inputs.sql
@@ -106,8 +107,8 @@ func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, er
 	if err != nil {
 		return past, err
 	}
-	parts, err := r.parts(ctx, before.id, PassSkipped)
-	if p := parts[partKey(PassSkipped, topic)]; err == nil && p != nil {
+	parts, err := r.parts(ctx, before.id, ledgerdb.PassSkipped)
+	if p := parts[partKey(ledgerdb.PassSkipped, topic)]; err == nil && p != nil {
 		past.trailMarks, err = placeOf[trailMarks](p)
 	}
 	return past, err

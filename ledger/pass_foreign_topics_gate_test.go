@@ -41,7 +41,7 @@ func TestRecordsOfAnotherOutboxThatWereDeletedUnreadStayAFindingUntilExplained(t
 	g.purge()
 	require.Equal(t, lost, g.findings(), "after a purge")
 
-	require.NoError(t, g.ledger(g.bare()).Explain(t.Context(), ledger.KindBehindLog, report.Anomalies[0].Subject, by))
+	require.NoError(t, g.store().Explain(t.Context(), ledger.KindBehindLog, report.Anomalies[0].Subject, by))
 	require.Empty(t, g.incrementally().Anomalies)
 	require.Empty(t, g.findings())
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -91,7 +92,7 @@ func (r *run) walkSource(ctx context.Context, source Source) error {
 		}
 	}
 	taken := positions{}
-	return walk(ctx, r, PassOperation, source.Name(), func(ctx context.Context, at *sourcePlace) (found page, err error) {
+	return walk(ctx, r, ledgerdb.PassOperation, source.Name(), func(ctx context.Context, at *sourcePlace) (found page, err error) {
 		if at == nil {
 			at = first
 		}
@@ -121,7 +122,7 @@ func (r *run) forgetSource(ctx context.Context, source Source, reason doubt) err
 	if err != nil {
 		return err
 	}
-	return r.commit(ctx, []*part{{pass: PassOperation, name: source.Name(), place: place}}, nil, func(tx *sql.Tx) error {
+	return r.commit(ctx, []*part{{pass: ledgerdb.PassOperation, name: source.Name(), place: place}}, nil, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, r.query(operationForgetSQL), r.id, source.Name())
 		return err
 	})

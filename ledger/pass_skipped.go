@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
@@ -91,7 +92,7 @@ func (r *run) passSkipped(ctx context.Context) error {
 	defer client.Close()
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		before := slices.DeleteFunc(slices.Clone(earlier), func(f Finding) bool { return f.Topic != topic || byTopic[topic][f.Consumer] == nil })
-		err := walk(ctx, r, PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
+		err := walk(ctx, r, ledgerdb.PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
 			check := skipCheck{topic: topic, stored: byTopic[topic], earlier: before}
 			if r.isInput(topic) {
 				past, err := r.pastLosses(ctx, topic)

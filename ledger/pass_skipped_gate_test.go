@@ -88,7 +88,7 @@ func TestASkippedRecordStaysAFindingAfterAPurgeAndAfterItExpires(t *testing.T) {
 	require.Equal(t, gap, g.findings())
 	g.expire()
 	require.Equal(t, gap, g.findings())
-	require.NoError(t, g.ledger(g.bare()).Explain(t.Context(), ledger.KindSkipped, g.name+"/"+g.topic+"/0/1-2", by))
+	require.NoError(t, g.store().Explain(t.Context(), ledger.KindSkipped, g.name+"/"+g.topic+"/0/1-2", by))
 	require.Empty(t, g.findings())
 }
 

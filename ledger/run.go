@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/successor"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
@@ -222,17 +223,17 @@ func (r *run) passes(ctx context.Context) (Report, error) {
 		name string
 		walk func(context.Context) error
 	}{
-		{PassTopic, r.passTopic},
-		{PassTopic, r.reread},
-		{PassTopic, r.checkSeals},
-		{PassEvent, r.passEvent},
-		{PassOperation, r.passOperation},
-		{PassReceipt, r.passReceipt},
-		{PassInbox, r.passInbox},
-		{PassSkipped, r.passSkipped},
-		{PassVersion, r.passVersion},
-		{PassTarget, r.passTarget},
-		{PassCount, r.passCount},
+		{ledgerdb.PassTopic, r.passTopic},
+		{ledgerdb.PassTopic, r.reread},
+		{ledgerdb.PassTopic, r.checkSeals},
+		{ledgerdb.PassEvent, r.passEvent},
+		{ledgerdb.PassOperation, r.passOperation},
+		{ledgerdb.PassReceipt, r.passReceipt},
+		{ledgerdb.PassInbox, r.passInbox},
+		{ledgerdb.PassSkipped, r.passSkipped},
+		{ledgerdb.PassVersion, r.passVersion},
+		{ledgerdb.PassTarget, r.passTarget},
+		{ledgerdb.PassCount, r.passCount},
 	} {
 		// The replica must have the results of earlier passes, and the events of all records in the topics.
 		if err := r.caughtUp(ctx); err != nil {

@@ -9,13 +9,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
 
 func TestACleanerDeletesProvenRowsDuringARunWhichStillBalances(t *testing.T) {
-	for _, pass := range []string{ledger.PassTopic, ledger.PassEvent, ledger.PassReceipt} {
+	for _, pass := range []string{ledgerdb.PassTopic, ledgerdb.PassEvent, ledgerdb.PassReceipt} {
 		t.Run(pass, func(t *testing.T) {
 			t.Parallel()
 			s := newShop(t, 2)
@@ -138,7 +139,7 @@ func TestAForeignRecordStaysFlaggedWhenOthersAreCleanedUntilItIsExplained(t *tes
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/5"}, found(s.run(s.config())))
 	require.EqualValues(t, 5, s.clean(retention.Config{}).Deleted["outbox"])
 	require.Equal(t, []string{"extra_in_topic " + s.topic + "/0/5"}, found(s.run(s.config())))
-	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), ledger.KindExtraInTopic, s.topic+"/0/5", by))
+	require.NoError(t, s.store().Explain(t.Context(), ledger.KindExtraInTopic, s.topic+"/0/5", by))
 	require.Empty(t, s.run(s.config()).Anomalies)
 	require.Equal(t, "explained", value[string](s, `select string_agg(distinct coalesce(outcome, 'current'), ' ') from millrace.ledger_history`))
 }
@@ -168,7 +169,7 @@ func TestInboxRowsBeyondTheEndOfATopicAreNoFaultOnceTheirEventsWent(t *testing.T
 	testkit.MakeTopic(t, testkit.Kafka(t), s.topic, 1)
 	s.aged(20)
 	for _, lost := range s.run(s.bare()).Anomalies {
-		require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), lost.Kind, lost.Subject, by))
+		require.NoError(t, s.store().Explain(t.Context(), lost.Kind, lost.Subject, by))
 	}
 	require.EqualValues(t, 8, s.clean(retention.Config{}).Deleted["outbox"])
 	require.Equal(t, 2, value[int](s, "select count(distinct kafka_partition) from millrace.inbox"))
@@ -186,7 +187,7 @@ func TestInboxRowsAreNoFaultIfTheirEventsWentWhileTheTopicWasGone(t *testing.T) 
 	testkit.DeleteTopic(t, testkit.Kafka(t), s.topic)
 	s.aged(20)
 	for _, lost := range s.run(s.bare()).Anomalies {
-		require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), lost.Kind, lost.Subject, by))
+		require.NoError(t, s.store().Explain(t.Context(), lost.Kind, lost.Subject, by))
 	}
 	require.EqualValues(t, 8, s.clean(retention.Config{}).Deleted["outbox"])
 	require.Empty(t, found(s.run(s.bare())), "while the topic is gone")
@@ -293,7 +294,7 @@ func TestAnOperationWithoutEventThatWasExplainedStaysExplainedWhenOthersAreClean
 	s.aged(20)
 	first := s.run(s.config())
 	require.Len(t, found(first), 1)
-	require.NoError(t, s.ledger(s.config()).Explain(t.Context(), first.Anomalies[0].Kind, first.Anomalies[0].Subject, by))
+	require.NoError(t, s.store().Explain(t.Context(), first.Anomalies[0].Kind, first.Anomalies[0].Subject, by))
 	s.clean(retention.Config{})
 	require.True(t, s.run(s.config()).Balanced)
 }

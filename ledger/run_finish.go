@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 var (
@@ -56,7 +57,7 @@ func (r *run) end(ctx context.Context) (Report, error) {
 	}
 	var report Report
 	err = r.fenced(ctx, func(tx *sql.Tx) error {
-		if err := r.lockHistory(ctx, tx); err != nil {
+		if err := ledgerdb.NewStore(r.db, r.config.Schema).LockHistory(ctx, tx); err != nil {
 			return err
 		}
 		tallies, err := r.addTallies(ctx, tx, next)
@@ -106,7 +107,7 @@ func (r *run) done(ctx context.Context, tx *sql.Tx, report *Report) error {
 		return err
 	}
 	report.State, report.Balanced = RunDone, report.AnomaliesTotal == 0
-	if report.Anomalies, err = findings(ctx, tx, r.query(findingsSQL), r.id, "", "", true, 0, MaxPage); err != nil {
+	if report.Anomalies, err = findings(ctx, tx, r.query(findingsSQL), r.id, "", "", true, 0, ledgerdb.MaxPage); err != nil {
 		return err
 	}
 	document, err := json.Marshal(report)
@@ -130,13 +131,13 @@ func (r *run) report(parts map[string]*part, tallies map[string]counts, next pro
 		report.States = addTo(report.States, states)
 		report.Sources = append(report.Sources, SourceReport{name, operations, categorize(states)})
 	}
-	read, events := parts[partKey(PassEvent, "")].counts, tallies[""]
+	read, events := parts[partKey(ledgerdb.PassEvent, "")].counts, tallies[""]
 	events.add(read)
 	// The independent count stands for the operations that this run has classified above its floor.
-	source(outboxSource, total(events.States)-read.Operations+parts[partKey(PassCount, "")].counts.Operations, events.States)
+	source(outboxSource, total(events.States)-read.Operations+parts[partKey(ledgerdb.PassCount, "")].counts.Operations, events.States)
 	for _, name := range r.plan.Sources {
 		c := tallies[name]
-		c.add(parts[partKey(PassOperation, name)].counts)
+		c.add(parts[partKey(ledgerdb.PassOperation, name)].counts)
 		source(name, c.Operations, c.States)
 	}
 	report.Categories = categorize(report.States)
@@ -229,7 +230,7 @@ func (p plan) report() Report {
 
 // checkSum returns ErrSum if the independent count differs from the events and operations that were classified.
 func checkSum(report Report, parts map[string]*part) error {
-	judged, counted := parts[partKey(PassEvent, "")].counts.Events, parts[partKey(PassCount, "")].counts.Events
+	judged, counted := parts[partKey(ledgerdb.PassEvent, "")].counts.Events, parts[partKey(ledgerdb.PassCount, "")].counts.Events
 	switch {
 	case judged != counted:
 		return fmt.Errorf("%w: the run classified %d events, but counted %d in the outbox", ErrSum, judged, counted)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
@@ -112,7 +113,7 @@ func TestATopicMadeAnewDuringARunDoesNotStopAllRuns(t *testing.T) {
 			s.settled()
 			config := s.bare()
 			config.PageSize, config.ReadTimeout = 5, 2*time.Second
-			s.interruptIn(config, ledger.PassTopic)
+			s.interruptIn(config, ledgerdb.PassTopic)
 			end(s)
 			var err error
 			for range 3 {
@@ -133,7 +134,7 @@ func TestATopicMadeAnewAndWrittenToDuringARunDoesNotKeepItFromItsEnd(t *testing.
 	s.settled()
 	config := s.bare()
 	config.PageSize, config.ReadTimeout = 5, 2*time.Second
-	s.interruptIn(config, ledger.PassTopic)
+	s.interruptIn(config, ledgerdb.PassTopic)
 	s.wipe(func(*kgo.Record) bool { return true })
 	ctx, cancel := context.WithCancel(t.Context())
 	var writing sync.WaitGroup

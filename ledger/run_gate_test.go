@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -26,7 +27,7 @@ func TestARunThatIsInterruptedInAnyPassGoesOnElsewhereAndSaysTheSame(t *testing.
 	require.NotEmpty(t, want.Anomalies)
 	runs := 1
 	for _, pass := range []string{
-		ledger.PassTopic, ledger.PassEvent, ledger.PassOperation, ledger.PassReceipt, ledger.PassInbox, ledger.PassVersion, ledger.PassTarget, ledger.PassCount,
+		ledgerdb.PassTopic, ledgerdb.PassEvent, ledgerdb.PassOperation, ledgerdb.PassReceipt, ledgerdb.PassInbox, ledgerdb.PassVersion, ledgerdb.PassTarget, ledgerdb.PassCount,
 	} {
 		s.interruptIn(config, pass)
 		interrupted, err := s.ledger(config).Report(t.Context(), "")
@@ -41,7 +42,7 @@ func TestARunThatIsInterruptedInAnyPassGoesOnElsewhereAndSaysTheSame(t *testing.
 		require.Equal(t, a, b, pass)
 		runs++
 	}
-	list, err := s.ledger(config).Runs(t.Context(), 100)
+	list, err := s.store().Runs(t.Context(), 100)
 	require.NoError(t, err)
 	require.Len(t, list, runs)
 	require.Zero(t, value[int](s, `select count(*) from millrace.ledger_seen`), "ended runs keep what only their passes need")
@@ -58,7 +59,7 @@ func TestRecordsThatExpireDuringTheRunAreNotMissing(t *testing.T) {
 	config.PageSize = 1
 	expired := false
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledger.PassTopic && !expired {
+		if p.Pass == ledgerdb.PassTopic && !expired {
 			expired = true
 			offsets := kadm.Offsets{}
 			offsets.AddOffset(s.topic, 0, 10, -1)

@@ -22,8 +22,6 @@ var (
 	historyCurrentSQL string
 	//go:embed sql/history_clear.sql
 	historyClearSQL string
-	//go:embed sql/history_lock.sql
-	historyLockSQL string
 	//go:embed sql/history_carry.sql
 	historyCarrySQL string
 	//go:embed sql/history_end.sql

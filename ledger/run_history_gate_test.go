@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -27,7 +28,7 @@ func TestAnOpenFindingOutlivesItsRunAndTheRunOfAnOlderProgram(t *testing.T) {
 	s.olderProgramRuns()
 	s.exec(`delete from millrace.ledger_run where number is not null`)
 	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retention.KeptFlagged])
-	require.NoError(t, s.ledger(config).Explain(t.Context(), ledger.KindMissingInTopic, "lost0-v1", by))
+	require.NoError(t, s.store().Explain(t.Context(), ledger.KindMissingInTopic, "lost0-v1", by))
 	require.Equal(t, bothLost[1:], found(s.incremental(config)))
 
 	// An older program explains without knowing the history.
@@ -115,7 +116,7 @@ func TestRunsWithAndWithoutAPlanStoreAnExplainedFindingOnce(t *testing.T) {
 	s.settled()
 	s.exec(`insert into operation (aggregate_id, version) values ('none', 1); update projection set version = 1`)
 	for _, f := range s.run(s.config()).Anomalies {
-		require.NoError(t, s.ledger(s.bare()).Explain(t.Context(), f.Kind, f.Subject, by))
+		require.NoError(t, s.store().Explain(t.Context(), f.Kind, f.Subject, by))
 	}
 	for _, config := range []ledger.Config{s.config(), s.bare(), s.config()} {
 		report := s.run(config)
@@ -145,7 +146,7 @@ func TestOlderRunsListTheirFindingsWithoutStoringThem(t *testing.T) {
 	var reports []ledger.Report
 	for _, afterwards := range []func(){
 		func() {},
-		func() { require.NoError(t, l.Explain(t.Context(), ledger.KindMissingInTopic, "lost0-v1", by)) },
+		func() { require.NoError(t, s.store().Explain(t.Context(), ledger.KindMissingInTopic, "lost0-v1", by)) },
 		s.expire,
 		func() {},
 	} {
@@ -222,24 +223,26 @@ func TestExplainAllTakesAKindOrATopic(t *testing.T) {
 	s, config := lossShop(t)
 	s.produce(s.record("foreign", "x"))
 	s.run(config)
-	l, err := ledger.New(testkit.Open(t, "pgx", testkit.As(t, s.dsn, migrations.Operator)), config, nil)
+	operator := testkit.Open(t, "pgx", testkit.As(t, s.dsn, migrations.Operator))
+	l, err := ledger.New(operator, config, nil)
 	require.NoError(t, err)
-	explained := func(request ledger.ExplainRequest) int64 {
-		n, err := l.ExplainAll(t.Context(), request)
+	store := ledgerdb.NewStore(operator, "")
+	explained := func(request ledgerdb.ExplainRequest) int64 {
+		n, err := store.ExplainAll(t.Context(), request)
 		require.NoError(t, err)
 		return n
 	}
-	for request, want := range map[*ledger.ExplainRequest]error{
+	for request, want := range map[*ledgerdb.ExplainRequest]error{
 		{Topic: "another", By: by}:                      ledger.ErrNotFound,
 		{Topic: s.topic, Expect: new(int64(2)), By: by}: inbox.ErrUnexpectedCount,
 	} {
-		_, err := l.ExplainAll(t.Context(), *request)
+		_, err := store.ExplainAll(t.Context(), *request)
 		require.ErrorIs(t, err, want)
 	}
-	require.Error(t, ledger.ExplainRequest{By: by}.Validate(), "it would select everything")
-	require.EqualValues(t, 3, explained(ledger.ExplainRequest{Topic: s.topic, DryRun: true}))
-	require.EqualValues(t, 2, explained(ledger.ExplainRequest{Kind: ledger.KindMissingInTopic, Expect: new(int64(2)), By: by}))
-	require.EqualValues(t, 1, explained(ledger.ExplainRequest{Topic: s.topic, By: by}))
+	require.Error(t, ledgerdb.ExplainRequest{By: by}.Validate(), "it would select everything")
+	require.EqualValues(t, 3, explained(ledgerdb.ExplainRequest{Topic: s.topic, DryRun: true}))
+	require.EqualValues(t, 2, explained(ledgerdb.ExplainRequest{Kind: ledger.KindMissingInTopic, Expect: new(int64(2)), By: by}))
+	require.EqualValues(t, 1, explained(ledgerdb.ExplainRequest{Topic: s.topic, By: by}))
 	require.Equal(t, 2, value[int](s, `select count(*) from millrace.audit where action = 'ledger.explain'`))
 	report, err := l.Report(t.Context(), "")
 	require.NoError(t, err)

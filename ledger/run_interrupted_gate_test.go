@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -35,7 +36,7 @@ func TestARunIsDrivenByOneProcess(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
-	s.interruptIn(s.config(), ledger.PassEvent)
+	s.interruptIn(s.config(), ledgerdb.PassEvent)
 	s.exec(`update millrace.ledger_run set lease_until = now() + interval '1 hour'`) // as if its process had died
 	_, err := s.ledger(s.config()).Run(t.Context())
 	require.ErrorIs(t, err, ledger.ErrRunning)
@@ -58,7 +59,7 @@ func TestAReplacedDriverWritesNothing(t *testing.T) {
 		s.exec(`delete from millrace.ledger_run`)
 		config := s.config()
 		config.OnProgress = func(p ledger.Progress) {
-			if p.Pass == ledger.PassEvent {
+			if p.Pass == ledgerdb.PassEvent {
 				s.exec(change)
 			}
 		}
@@ -78,7 +79,7 @@ func TestARunOfAnotherDatabaseOrConfigurationIsNotGoneOnWith(t *testing.T) {
 		"age":         `update millrace.ledger_run set lease_until = now() - interval '2 hours' where state = 'running'`,
 		"sources":     `update millrace.ledger_run set plan = plan || '{"sources": ["invoices"]}' where state = 'running'`,
 	} {
-		s.interruptIn(s.config(), ledger.PassEvent)
+		s.interruptIn(s.config(), ledgerdb.PassEvent)
 		s.exec(change)
 		before := value[string](s, `select id::text from millrace.ledger_run where state = 'running'`)
 		report := s.run(s.config())

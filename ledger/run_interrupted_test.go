@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -16,7 +17,7 @@ func TestARunIsNotTakenFromADriverThatRenewsWhileItIsWaitedFor(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
-	s.interruptIn(s.config(), ledger.PassEvent)
+	s.interruptIn(s.config(), ledgerdb.PassEvent)
 	s.exec(`update millrace.ledger_run set lease_until = now() - interval '1 second'`)
 	driver, err := s.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
@@ -43,7 +44,7 @@ func TestCountsThatDoNotAgreeFailTheRun(t *testing.T) {
 			s.settled()
 			c := config(s)
 			c.OnProgress = func(p ledger.Progress) {
-				if p.Pass == ledger.PassEvent {
+				if p.Pass == ledgerdb.PassEvent {
 					s.exec(`delete from millrace.outbox where event_id = $1`, eventID("o3", 1))
 				}
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 // Report is the result of a run. The report of an unfinished run has only the fields known so far.
@@ -81,20 +82,6 @@ type Watermark struct {
 	Time     time.Time `json:"time"`
 	Snapshot string    `json:"snapshot"` // PostgreSQL's pg_snapshot
 	LSN      string    `json:"lsn"`      // end of the write-ahead log just before; 0/0 if the server refuses to tell
-}
-
-// Summary is one run in a listing.
-type Summary struct {
-	ID        string     `json:"id"`
-	State     string     `json:"state"`
-	Watermark time.Time  `json:"watermark"`
-	Since     *time.Time `json:"since"`
-	Balanced  *bool      `json:"balanced"` // nil unless it is done
-	Anomalies int64      `json:"anomalies"`
-	Error     string     `json:"error,omitempty"`
-	Driven    bool       `json:"driven"` // a process has its lease
-	CreatedAt time.Time  `json:"created_at"`
-	UpdatedAt time.Time  `json:"updated_at"`
 }
 
 // Category is the outcome of an operation. Each operation gets the first category that applies.
@@ -259,12 +246,8 @@ type ObjectiveReport struct {
 // Met reports whether the share of events published in time reaches the target.
 func (o ObjectiveReport) Met() bool { return o.Ratio >= o.Target }
 
-var (
-	//go:embed sql/stored.sql
-	storedSQL string
-	//go:embed sql/runs.sql
-	runsSQL string
-)
+//go:embed sql/stored.sql
+var storedSQL string
 
 // Report returns the report of a run, or ErrNotFound. An empty runID means the newest run. The report includes explanations given
 // after the run ended. It is incomplete if the run is not done.
@@ -291,28 +274,11 @@ func (l *Ledger) storedReport(ctx context.Context, runID string, done bool) (Rep
 		}
 	}
 	report.State, report.Error, report.Balanced, report.AnomaliesTotal, report.Explained = s.state, s.failure, s.balanced, s.open, s.explained
-	report.Anomalies, err = findings(ctx, l.db, l.query(findingsSQL), s.id, "", "", true, 0, MaxPage)
+	report.Anomalies, err = findings(ctx, l.db, l.query(findingsSQL), s.id, "", "", true, 0, ledgerdb.MaxPage)
 	if err != nil {
 		return Report{}, fmt.Errorf("ledger: report: %w", err)
 	}
 	return report, nil
-}
-
-// Runs returns the newest runs, the newest first, at most limit (1 to MaxPage).
-func (l *Ledger) Runs(ctx context.Context, limit int) ([]Summary, error) {
-	if limit < 1 || limit > MaxPage {
-		return nil, fmt.Errorf("ledger: runs: limit %d is not between 1 and %d", limit, MaxPage)
-	}
-	list, err := postgres.Collect(ctx, l.db, func(s *Summary) []any {
-		return []any{&s.ID, &s.State, &s.Watermark, &s.Since, &s.Balanced, &s.Anomalies, &s.Error, &s.Driven, &s.CreatedAt, &s.UpdatedAt}
-	}, l.query(runsSQL), limit)
-	if err != nil {
-		return nil, fmt.Errorf("ledger: runs: %w", err)
-	}
-	for i := range list {
-		list[i].Watermark, list[i].CreatedAt, list[i].UpdatedAt = list[i].Watermark.UTC(), list[i].CreatedAt.UTC(), list[i].UpdatedAt.UTC()
-	}
-	return list, nil
 }
 
 // storedRun is a run as the table has it.

@@ -175,10 +175,10 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 		return schedule.Stats().Last
 	}
 	require.False(t, scheduled().Balanced)
-	require.ErrorIs(t, l.Explain(t.Context(), "extra_in_topic", "nothing/0/0", by), ledger.ErrNotFound)
-	require.ErrorContains(t, l.Explain(t.Context(), "extra_in_topic", place(stray), noReason), "Reason")
-	require.NoError(t, l.Explain(t.Context(), "extra_in_topic", place(stray), by))
-	require.NoError(t, l.Explain(t.Context(), "extra_in_topic", place(stray), by), "again")
+	require.ErrorIs(t, s.store().Explain(t.Context(), "extra_in_topic", "nothing/0/0", by), ledger.ErrNotFound)
+	require.ErrorContains(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), noReason), "Reason")
+	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), by))
+	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), by), "again")
 	require.Equal(t, 2, value[int](s, `select count(*) from millrace.audit where action = 'ledger.explain' and actor = 'ann' and detail ->> 'event_id' = 'stray'`))
 
 	same, err := l.Report(t.Context(), before.RunID)

@@ -11,6 +11,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -104,7 +105,7 @@ func (r *run) passTarget(ctx context.Context) error {
 
 // compareAll compares every aggregate that has events.
 func (r *run) compareAll(ctx context.Context, target Target) error {
-	return walk(ctx, r, PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
+	return walk(ctx, r, ledgerdb.PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
 		var ids []string
 		if err := r.evidence(ctx, &ids, targetAllSQL, target.AggregateType(), after, r.config.PageSize); err != nil || len(ids) == 0 {
 			return page{last: true}, err
@@ -123,7 +124,7 @@ func (r *run) compareScope(ctx context.Context, target Target) error {
 		return err
 	}
 	pages := paging{statement: pageEventsSQL, size: r.config.PageSize}
-	return r.walkScope(ctx, PassTarget, target.Name(), pages, func(ctx context.Context, g ranges) (page, error) {
+	return r.walkScope(ctx, ledgerdb.PassTarget, target.Name(), pages, func(ctx context.Context, g ranges) (page, error) {
 		var ids []string
 		if err := r.evidence(ctx, &ids, targetPageSQL, g.arguments([]any{target.AggregateType()})...); err != nil {
 			return page{}, err

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/redis"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
@@ -92,7 +93,7 @@ func (r rig) explainTheBypass() {
 	report, err := books.Run(t.Context())
 	require.NoError(t, err)
 	require.Len(t, report.Anomalies, 1, "%+v", report.Anomalies)
-	_, err = books.ExplainAll(t.Context(), ledger.ExplainRequest{
+	_, err = ledgerdb.NewStore(r.db, "").ExplainAll(t.Context(), ledgerdb.ExplainRequest{
 		Kind: "effect_without_event", Topic: r.topic, Expect: new(int64(1)), By: inbox.By{Actor: "ann", Reason: "published without the outbox"},
 	})
 	require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/middleware"
@@ -47,7 +48,7 @@ func TestNewEventsWithoutKeysFollowARefillAndThenLeaveTheInbox(t *testing.T) {
 			publish(2)
 			f.awaitDone(2)
 			_, err := f.refill(t.Context(), time.Time{}, f.now(), func(progress ledger.Progress) {
-				if progress.Pass == ledger.PassHold {
+				if progress.Pass == ledgerdb.PassHold {
 					publish(3)
 					f.await("count(*) = 3 from millrace.inbox")
 					// The trigger delays event 3, as a long line of followers would. The type keeps event 2 from claiming it.

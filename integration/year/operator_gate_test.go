@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -206,11 +207,11 @@ func (w *world) explain() { w.explainIf(func(finding) bool { return true }) }
 // explainIf explains findings of the newest runs.
 func (w *world) explainIf(chosen func(finding) bool) {
 	for _, home := range w.inUse() {
-		l := w.ledger(home)
+		l := ledgerdb.NewStore(w.db[home].DB, "")
 		if len(must(l.Runs(w.t.Context(), 1))) == 0 {
 			continue
 		}
-		for _, f := range openFindings(must(l.Report(w.t.Context(), ""))) {
+		for _, f := range openFindings(must(w.ledger(home).Report(w.t.Context(), ""))) {
 			if chosen(f) {
 				check(l.Explain(w.t.Context(), f.kind, f.subject, inbox.By{Actor: "operator", Reason: "year"}))
 				w.oracle.explained(f)

@@ -14,12 +14,12 @@ import (
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/timers"
-	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -45,7 +45,6 @@ type Source struct {
 	schema   string
 	operator *outbox.Operator
 	store    *inboxops.Store
-	ledger   *ledger.Ledger
 	cleaner  *retention.Cleaner // only reads the pace
 }
 
@@ -53,11 +52,10 @@ type Source struct {
 func NewSource(db *sql.DB, upkeep retention.Config) (*Source, error) {
 	schema := upkeep.Schema
 	s := &Source{db: db, schema: schema}
-	var errs [4]error
+	var errs [3]error
 	s.operator, errs[0] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
 	s.store, errs[1] = inboxops.NewStore(db, inboxops.Config{Schema: schema})
-	s.ledger, errs[2] = ledger.New(db, ledger.Config{Schema: schema}, nil)
-	s.cleaner, errs[3] = retention.NewCleaner(db, upkeep, nil)
+	s.cleaner, errs[2] = retention.NewCleaner(db, upkeep, nil)
 	return s, cmp.Or(errs[:]...)
 }
 
@@ -76,7 +74,7 @@ func (s *Source) Flow(ctx context.Context) (f Flow, err error) {
 	f.Relays, errs[0] = outboxdb.NewReader(s.db, s.schema).Relays(ctx)
 	f.Held, errs[1] = s.operator.Held(ctx)
 	f.Paused, errs[2] = s.operator.Paused(ctx)
-	f.Runs, errs[3] = s.ledger.Runs(ctx, 10)
+	f.Runs, errs[3] = ledgerdb.NewStore(s.db, s.schema).Runs(ctx, 10)
 	f.PausedConsumers, errs[4] = s.store.Pauses(ctx)
 	f.Timers, errs[5] = timers.Count(ctx, s.db, s.schema, maxTimers)
 	f.Calls, errs[6] = calls.Count(ctx, s.db, s.schema, maxCallers)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -75,15 +76,15 @@ func newReconcileRuns(a *app) *cobra.Command {
 		Use:   "runs",
 		Short: "List the newest runs",
 		Args:  command.NoArgs,
-		RunE: a.reconcile(func(ctx context.Context, l *ledger.Ledger, _ []string) error {
-			if limit < 1 || limit > ledger.MaxPage {
-				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, ledger.MaxPage))
+		RunE: a.onLedgerStore(func(ctx context.Context, l ledgerdb.Store, _ []string) error {
+			if limit < 1 || limit > ledgerdb.MaxPage {
+				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, ledgerdb.MaxPage))
 			}
 			runs, err := l.Runs(ctx, limit)
 			if err != nil {
 				return err
 			}
-			report := reconcileRuns{append([]ledger.Summary{}, runs...)}
+			report := reconcileRuns{append([]ledgerdb.Summary{}, runs...)}
 			return command.Listing(a.App, runs, report, report.show)
 		}),
 	}
@@ -93,7 +94,7 @@ func newReconcileRuns(a *app) *cobra.Command {
 }
 
 type reconcileRuns struct {
-	Runs []ledger.Summary `json:"runs"`
+	Runs []ledgerdb.Summary `json:"runs"`
 }
 
 func (r reconcileRuns) show(t table.Writer) {

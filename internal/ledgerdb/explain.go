@@ -1,4 +1,4 @@
-package ledger
+package ledgerdb
 
 import (
 	"cmp"
@@ -7,22 +7,27 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-//go:embed sql/explain.sql
-var explainSQL string
+var (
+	//go:embed sql/explain.sql
+	explainSQL string
+	//go:embed sql/history_lock.sql
+	historyLockSQL string
+)
 
 // Explain records the reason for a finding that has not ended. The newest run and later runs stop counting the finding as open. The
 // audit entry is written in the same statement. A second call replaces the reason. Explain returns ErrNotFound if there is no such
 // finding.
-func (l *Ledger) Explain(ctx context.Context, kind, subject string, by inbox.By) error {
+func (s Store) Explain(ctx context.Context, kind, subject string, by inbox.By) error {
 	if err := by.Validate(); err != nil {
 		return fmt.Errorf("ledger: explain: %w", err)
 	}
-	_, err := l.explain(ctx, ExplainRequest{Kind: kind, By: by}, &subject)
+	_, err := s.explain(ctx, ExplainRequest{Kind: kind, By: by}, &subject)
 	return err
 }
 
@@ -63,19 +68,19 @@ func (r ExplainRequest) Validate() error {
 
 // ExplainAll is Explain for all open findings of a kind or a topic, and returns their number. It writes one audit entry. A finding that
 // appears later is not covered. ExplainAll returns ErrNotFound if no open finding matches.
-func (l *Ledger) ExplainAll(ctx context.Context, request ExplainRequest) (int64, error) {
+func (s Store) ExplainAll(ctx context.Context, request ExplainRequest) (int64, error) {
 	if err := request.Validate(); err != nil {
 		return 0, fmt.Errorf("ledger: explain: %w", err)
 	}
 	if request.Subject != "" {
-		return l.explain(ctx, request, &request.Subject)
+		return s.explain(ctx, request, &request.Subject)
 	}
-	return l.explain(ctx, request, nil)
+	return s.explain(ctx, request, nil)
 }
 
 // explain explains the open findings of a request, or the one with that subject.
-func (l *Ledger) explain(ctx context.Context, request ExplainRequest, subject *string) (int64, error) {
-	n, err := postgres.Attend(ctx, func(ctx context.Context) (int64, error) { return l.storeExplanations(ctx, request, subject) }, l.db)
+func (s Store) explain(ctx context.Context, request ExplainRequest, subject *string) (int64, error) {
+	n, err := postgres.Attend(ctx, func(ctx context.Context) (int64, error) { return s.storeExplanations(ctx, request, subject) }, s.db)
 	switch {
 	case err == nil:
 		return n, nil
@@ -85,16 +90,16 @@ func (l *Ledger) explain(ctx context.Context, request ExplainRequest, subject *s
 	return 0, fmt.Errorf("ledger: explain open findings of %s in %s: %w", cmp.Or(request.Kind, "every kind"), cmp.Or(request.Topic, "every topic"), err)
 }
 
-func (l *Ledger) storeExplanations(ctx context.Context, request ExplainRequest, subject *string) (n int64, err error) {
-	if request.Kind == KindPeerUnreachable {
+func (s Store) storeExplanations(ctx context.Context, request ExplainRequest, subject *string) (n int64, err error) {
+	if request.Kind == kindPeerUnreachable {
 		return 0, errors.New("a run without the peer's answer cannot balance: make the peer reachable, or retire it")
 	}
-	err = postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
-		if err := l.lockHistory(ctx, tx); err != nil {
+	err = postgres.Tx{}.Run(ctx, s.db, func(tx *sql.Tx) error {
+		if err := s.LockHistory(ctx, tx); err != nil {
 			return err
 		}
 		var runID string
-		err := tx.QueryRowContext(ctx, l.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n, &runID)
+		err := tx.QueryRowContext(ctx, s.query(explainSQL), request.Kind, subject, request.Topic, request.By.Actor, request.By.Reason, request.DryRun).Scan(&n, &runID)
 		switch {
 		case err != nil:
 			return err
@@ -113,7 +118,8 @@ func (l *Ledger) storeExplanations(ctx context.Context, request ExplainRequest, 
 	return n, nil
 }
 
-func (l *Ledger) lockHistory(ctx context.Context, tx *sql.Tx) error {
-	_, err := tx.ExecContext(ctx, l.query(postgres.Tx{Idle: idleLimit}.In(historyLockSQL)))
+// LockHistory makes explanations and the end of a run wait for each other.
+func (s Store) LockHistory(ctx context.Context, tx *sql.Tx) error {
+	_, err := tx.ExecContext(ctx, s.query(postgres.Tx{Idle: time.Minute}.In(historyLockSQL)))
 	return err
 }
