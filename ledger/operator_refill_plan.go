@@ -114,6 +114,9 @@ func (p *refillPlan) find(ctx context.Context) error {
 	}
 	p.report.AsOf = request.AsOf
 	err := p.ask(ctx, func(ctx context.Context) (err error) {
+		if err := p.inbox.CheckFormat(ctx); err != nil {
+			return err
+		}
 		p.history, err = p.inbox.History(ctx)
 		return err
 	})

@@ -173,8 +173,8 @@ func TestOlderRunsListTheirFindingsWithoutStoringThem(t *testing.T) {
 	require.Zero(t, value[int](s, `select count(*) from millrace.ledger_explanation`))
 }
 
-// After a purge, the cleaner of an older program asks the last run before it about the older events.
-func TestARunKeepsTheFindingsThatAnOlderCleanerReads(t *testing.T) {
+// After a purge, the cleaner asks the last run before it about the older events. That run's findings are only in the history.
+func TestAFindingOfACondensedRunKeepsItsEvent(t *testing.T) {
 	t.Parallel()
 	s, config := lossShop(t)
 	consulted := s.run(config).RunID
@@ -182,7 +182,8 @@ func TestARunKeepsTheFindingsThatAnOlderCleanerReads(t *testing.T) {
 	s.run(config)
 	newest := s.run(config).RunID
 	const rows = `select count(*) from millrace.ledger_finding where run_id::text like $1 and state = 'open'`
-	require.Equal(t, []int{2, 2, 4}, []int{value[int](s, rows, consulted), value[int](s, rows, newest), value[int](s, rows, "%")})
+	require.Equal(t, []int{0, 2}, []int{value[int](s, rows, consulted), value[int](s, rows, newest)})
+	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retention.KeptFlagged])
 }
 
 func TestARunProvesOldEventsAgainAfterAPurgeAndARestart(t *testing.T) {

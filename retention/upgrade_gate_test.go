@@ -29,7 +29,6 @@ func TestADatabaseOfFormat18IsMigratedCleanedAndRestoredTo(t *testing.T) {
 	r.found(r.reconciled(), "e-7")
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
 
-	r.yields(retention.Config{}, "cleaner/1 is of an older release")
 	result := r.clean(retention.Config{})
 	require.EqualValues(t, 29, result.Deleted["outbox"])
 	require.EqualValues(t, 1, result.Kept[retention.KeptFlagged])

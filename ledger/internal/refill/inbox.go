@@ -28,6 +28,8 @@ var (
 	begunSQL string
 )
 
+const formatSQL = `select coalesce(max(version_id), 0) from {{schema}}.schema_version`
+
 // Event is an event that was sent to the topic of a refill.
 type Event struct {
 	Shard     int16   `json:"shard"`
@@ -82,6 +84,18 @@ type Inbox struct {
 
 	skippedTypes pq.StringArray // nil unless SelectSkipped was called
 	period       *period        // nil unless SelectHandled was called
+}
+
+// CheckFormat returns postgres.ErrOldPeer if the inbox is that of a peer with tables that are too old.
+func (i Inbox) CheckFormat(ctx context.Context) error {
+	if !i.Peer {
+		return nil
+	}
+	var format int
+	if err := postgres.QueryRow(ctx, i.DB, i.query(formatSQL)).Scan(&format); err != nil || format >= postgres.OldestFormat {
+		return err
+	}
+	return postgres.ErrOldPeer
 }
 
 // CheckWritable returns an error that names the grant if the role may not fill the inbox.
