@@ -103,6 +103,3 @@ func sliceOfOne(route *delivery.SliceRoute) message.NoPublishHandlerFunc {
 		return route.Handle(ctx, tx, []any{item})
 	}
 }
-
-// TakesSlices reports whether the route is from Event.OnSlice. Its Handler then gets only the slices of one.
-func (r Route) TakesSlices() bool { return delivery.DeclarationOf(r).Slice != nil }

@@ -102,15 +102,12 @@ func (l *Ledger) query(statement string) string {
 	return postgres.Statement(statement, l.config.Schema)
 }
 
-// DefaultSchema is the schema the tables are in unless Config says otherwise.
-const DefaultSchema = postgres.DefaultSchema
-
 // outboxSource is the name of the source that is the outbox itself.
 const outboxSource = "outbox"
 
 // Config says what is compared and how. Run requires Connection or OtherBroker, unless PostgreSQL is the broker.
 type Config struct {
-	// Schema holds the tables. The default is DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 	// Connection is how to reach the brokers whose topics the outbox writes. A refill of skipped events also uses it, if it is set.
 	Connection kafka.Connection
@@ -168,7 +165,7 @@ type Config struct {
 
 func (c *Config) setDefaults() {
 	finite.Times(&c.ReplicaWait, &c.PeerTimeout, &c.ReceiveWithin, &c.Margin, &c.Lease, &c.Patience, &c.ReadTimeout)
-	c.Schema = cmp.Or(c.Schema, DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.ReplicaWait = cmp.Or(c.ReplicaWait, time.Minute)
 	c.PeerTimeout = cmp.Or(c.PeerTimeout, 10*time.Second)
 	c.ReceiveWithin = cmp.Or(c.ReceiveWithin, time.Hour)

@@ -51,8 +51,8 @@ type IntendRequest struct {
 // Validate returns an error that names every invalid field.
 func (r IntendRequest) Validate() error {
 	errs := []error{r.By.Validate()}
-	if r.OperationIDs != nil && len(r.OperationIDs) == 0 || len(r.OperationIDs) > MaxNamed {
-		errs = append(errs, fmt.Errorf("OperationIDs has %d ids: give 1 to %d", len(r.OperationIDs), MaxNamed))
+	if r.OperationIDs != nil && len(r.OperationIDs) == 0 || len(r.OperationIDs) > maxNamed {
+		errs = append(errs, fmt.Errorf("OperationIDs has %d ids: give 1 to %d", len(r.OperationIDs), maxNamed))
 	}
 	if r.Limit < 0 {
 		errs = append(errs, errors.New("Limit is negative"))

@@ -30,7 +30,7 @@ const refillCreatedSQL = "select created_at from {{schema}}.ledger_refill where 
 var refillClaimSQL string
 
 // FinishRefill finishes the keys that a cancelled refill has begun. It does nothing if the refill is not cancelled, has ended, or has a
-// process that drives it. You need not call it: job.Control.Cancel does.
+// process that drives it. You need not call it: the command that cancels a job does.
 func (l *Ledger) FinishRefill(ctx context.Context, refillID string) error {
 	if err := l.finishRefill(ctx, refillID); err != nil {
 		return fmt.Errorf("ledger: finish refill %s: %w", refillID, err)

@@ -92,7 +92,7 @@ func (l *Ledger) newRefillPlan(request RefillRequest) (*refillPlan, error) {
 func (l *Ledger) inPeer(inbox refill.Inbox, name string) (_ refill.Inbox, configured bool) {
 	at := slices.IndexFunc(l.config.Peers, func(peer Peer) bool { return peer.Name == name })
 	if at >= 0 {
-		inbox.DB, inbox.Schema, inbox.Peer = l.config.Peers[at].DB, cmp.Or(l.config.Peers[at].Schema, DefaultSchema), true
+		inbox.DB, inbox.Schema, inbox.Peer = l.config.Peers[at].DB, cmp.Or(l.config.Peers[at].Schema, postgres.DefaultSchema), true
 	}
 	return inbox, at >= 0
 }

@@ -34,7 +34,7 @@ type Peer struct {
 	// DB needs only the rights of migrations.Peer, and you close it. It may be a standby, but it must lead to one server. Its tables must
 	// be those of 0.13.0 or newer. A peer that is your own database, or the same as an earlier peer, is ignored.
 	DB *sql.DB
-	// Schema holds the peer's tables. The default is DefaultSchema.
+	// Schema holds the peer's tables. The default is "millrace".
 	Schema string
 }
 
@@ -59,7 +59,7 @@ func validatePeers(peers []Peer) error {
 		if p.DB == nil {
 			errs = append(errs, fmt.Errorf("Peers: %q has no DB", p.Name))
 		}
-		if err := postgres.ValidateSchema(cmp.Or(p.Schema, DefaultSchema)); err != nil {
+		if err := postgres.ValidateSchema(cmp.Or(p.Schema, postgres.DefaultSchema)); err != nil {
 			errs = append(errs, fmt.Errorf("Peers: %q: %w", p.Name, err))
 		}
 	}
@@ -78,7 +78,7 @@ func peerOf(witness string) string {
 }
 
 func (l *Ledger) peerWitness(p Peer) witness.Witness {
-	return &witness.Peer{Name: p.Name, DB: p.DB, Schema: cmp.Or(p.Schema, DefaultSchema), Timeout: l.config.PeerTimeout, Committed: l.committedInPeer}
+	return &witness.Peer{Name: p.Name, DB: p.DB, Schema: cmp.Or(p.Schema, postgres.DefaultSchema), Timeout: l.config.PeerTimeout, Committed: l.committedInPeer}
 }
 
 // committedInPeer returns the offsets of a group of another service. Without the right to see them, those in the peer's tables suffice.

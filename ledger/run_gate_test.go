@@ -233,7 +233,7 @@ func TestNoPageReadsMoreThanItsPart(t *testing.T) {
 					require.NoError(t, err)
 					statement.Write(content)
 				}
-				exec("prepare page as " + postgres.Statement(ledger.NumberParameters(statement.String()), ledger.DefaultSchema))
+				exec("prepare page as " + postgres.Statement(ledger.NumberParameters(statement.String()), postgres.DefaultSchema))
 				testkit.NoNodeLooksAtMore(t, conn, strings.TrimSuffix("execute page("+s.arguments+")", "()"), rows/8, s.files, ", ", mode, ", analyzed: ", analyzed)
 				exec("deallocate page")
 			}

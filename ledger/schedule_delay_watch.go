@@ -32,7 +32,7 @@ const (
 
 // WatchConfig configures a Watch. The zero value watches the default schema.
 type WatchConfig struct {
-	// Schema holds the tables. The default is DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 	// Interval is the time between checks. The default is 30 seconds. The cost of a check grows with the backlog.
 	Interval time.Duration
@@ -53,7 +53,7 @@ type WatchStats struct {
 }
 
 func (c *WatchConfig) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, DefaultSchema)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Interval = cmp.Or(c.Interval, 30*time.Second)
 	c.AlertAfter = cmp.Or(c.AlertAfter, 5*time.Minute)
 	c.OverdueAfter = cmp.Or(c.OverdueAfter, max(time.Hour, c.AlertAfter))

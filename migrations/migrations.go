@@ -16,21 +16,19 @@ import (
 )
 
 const (
-	// DefaultSchema is the PostgreSQL schema of the tables unless Config names another.
-	DefaultSchema = postgres.DefaultSchema
-	// DefaultShards is the number of shards a new outbox gets unless Config says otherwise.
-	DefaultShards = 1
+	// defaultShards is the number of shards a new outbox gets unless Config says otherwise.
+	defaultShards = 1
 	// MaxShards is the highest number of shards.
 	MaxShards = 1024
 )
 
 // Config says where the tables go. The zero value is ready to use.
 type Config struct {
-	// Schema holds all tables and is created if it is missing. The default is DefaultSchema. Use lower-case letters, digits and
+	// Schema holds all tables and is created if it is missing. The default is "millrace". Use lower-case letters, digits and
 	// underscores, at most 63 bytes, so PostgreSQL keeps the name as it is. Keep your own tables in another schema.
 	Schema string
 
-	// Shards is the number of outbox shards, 1 to MaxShards. The default is DefaultShards. Relays divide the shards among
+	// Shards is the number of outbox shards, 1 to MaxShards. The default is 1. Relays divide the shards among
 	// themselves, so the number limits how many relays can work at once. Each shard adds a little work to every poll. The first
 	// migration fixes the number. After that, pass the same number or 0.
 	//
@@ -54,8 +52,8 @@ func (c Config) Validate() error {
 }
 
 func (c *Config) setDefaults() {
-	c.Schema = cmp.Or(c.Schema, DefaultSchema)
-	c.Shards = cmp.Or(c.Shards, DefaultShards)
+	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
+	c.Shards = cmp.Or(c.Shards, defaultShards)
 	if c.Logger == nil {
 		c.Logger = watermill.NopLogger{}
 	}

@@ -9,11 +9,7 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// Ignored finds settings that you have set but that have no effect. Its error names each of them, and the field to use instead.
-// Validate accepts these settings, and New logs them.
-func (c Config) Ignored() error { return errors.Join(c.ignoredOfKafka(), c.shared().Ignored()) }
-
-// ignoredOfKafka omits what the router logs itself.
+// ignoredOfKafka names each setting that has no effect, and the field to use instead. It omits what the router logs itself.
 func (c Config) ignoredOfKafka() error {
 	var errs []error
 	used := c

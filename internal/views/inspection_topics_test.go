@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/kafka"
@@ -150,7 +151,7 @@ func TestTheLookupOfAnUnknownIDSoonGivesUpASilentKafka(t *testing.T) {
 	db, silent := testkit.Migrated(t), silentKafka(t)
 	receive(t, db, plainRecord("payments", "u-1", "{}"), "u-1", "done")
 	var asked time.Time
-	found, err := inspection.Messages{DB: db, Schema: migrations.DefaultSchema, Timeout: time.Second, Kafka: func() (kafka.Connection, error) {
+	found, err := inspection.Messages{DB: db, Schema: postgres.DefaultSchema, Timeout: time.Second, Kafka: func() (kafka.Connection, error) {
 		asked = time.Now()
 		return silent, nil
 	}}.Find(t.Context(), "unknown")
@@ -162,7 +163,7 @@ func TestTheLookupOfAnUnknownIDSoonGivesUpASilentKafka(t *testing.T) {
 func TestAContinuedSearchOfTopicsNeedsTheRightToReadPayloads(t *testing.T) {
 	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
-	peer := inspection.Search{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Peer)), Schema: migrations.DefaultSchema}
+	peer := inspection.Search{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Peer)), Schema: postgres.DefaultSchema}
 	_, err := inspection.Topics{Search: peer, Text: "4711", UUIDs: []string{"u-1"}, Limit: 1, From: "k0k"}.Find(t.Context())
 	require.ErrorIs(t, err, inspection.ErrPayloadsHidden)
 }

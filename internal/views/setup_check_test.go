@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/migrations"
@@ -18,7 +19,7 @@ func TestMain(m *testing.M) { testkit.WithExamples(m).Run() }
 
 func fault(t *testing.T, db *sql.DB, uses setup.Uses) error {
 	t.Helper()
-	check := setup.NewCheck(db, migrations.DefaultSchema, func() setup.Uses { return uses }, watermill.NopLogger{})
+	check := setup.NewCheck(db, postgres.DefaultSchema, func() setup.Uses { return uses }, watermill.NopLogger{})
 	require.NoError(t, check.Ask(t.Context(), db))
 	return check.Fault()
 }
@@ -76,7 +77,7 @@ func TestARefusedCheckIsLoggedOnceAndFailsNothing(t *testing.T) {
 	for _, catalog := range []string{"", "pg_description", "pg_attribute"} {
 		db, dsn := testkit.MigratedDatabase(t)
 		role, log := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Consumer)), watermill.NewCaptureLogger()
-		check := setup.NewCheck(role, migrations.DefaultSchema, func() setup.Uses { return setup.Uses{Consumer: true} }, log)
+		check := setup.NewCheck(role, postgres.DefaultSchema, func() setup.Uses { return setup.Uses{Consumer: true} }, log)
 		if catalog != "" {
 			testkit.Exec(t, db, "revoke select on pg_catalog."+catalog+" from public")
 		}
@@ -142,7 +143,7 @@ func TestMissingRightsOnPresenceAreLoggedOnceWithTheirGrantAndAreNoError(t *test
 	name := testkit.Scan[string](t, role, "select current_user")
 	logOfTwoLooks := func() map[watermill.LogLevel][]watermill.CapturedMessage {
 		log := watermill.NewCaptureLogger()
-		check := setup.NewCheck(role, migrations.DefaultSchema, func() setup.Uses { return setup.Uses{Relay: true, Consumer: true} }, log)
+		check := setup.NewCheck(role, postgres.DefaultSchema, func() setup.Uses { return setup.Uses{Relay: true, Consumer: true} }, log)
 		for range 2 {
 			require.NoError(t, check.Ask(t.Context(), role))
 			require.NoError(t, check.Fault())

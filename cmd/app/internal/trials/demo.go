@@ -154,7 +154,7 @@ func (a *app) demoOn(
 		consumers: demo.DefaultConsumers().WithPrefix(demoPrefix),
 	}
 	if s.OwnPostgres {
-		stage.schema = migrations.DefaultSchema
+		stage.schema = postgres.DefaultSchema
 	}
 	if s.OwnKafka || alone {
 		stage.topics = demo.Topics{Orders: "orders", Notifications: "notifications"}

@@ -190,7 +190,7 @@ func (b *stage) with(role string, count int, environment []string, f func(*child
 	var processes []*child.Process
 	for range count {
 		process, err := relayprocess.Start(relayprocess.Config{
-			Role: role, DatabaseURL: b.url, Schema: migrations.DefaultSchema, Log: b.RelayLog,
+			Role: role, DatabaseURL: b.url, Schema: postgres.DefaultSchema, Log: b.RelayLog,
 			Environment: slices.Concat([]string{relayprocess.Brokers(b.Brokers.Brokers)}, b.Environment, environment),
 		})
 		if err != nil {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/measure"
-	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -105,7 +104,7 @@ var writtenSQL string
 // countWritten checks that the outbox has the events of committed transactions, in order for each account.
 func (b *stage) countWritten(ctx context.Context, committed int) (lost, reordered int, err error) {
 	var there int
-	query := postgres.Statement(writtenSQL, migrations.DefaultSchema)
+	query := postgres.Statement(writtenSQL, postgres.DefaultSchema)
 	if err := b.db.QueryRowContext(ctx, query).Scan(&there, &reordered); err != nil {
 		return 0, 0, fmt.Errorf("count events: %w", err)
 	}
