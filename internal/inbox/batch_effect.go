@@ -12,11 +12,39 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/guard"
 )
+
+const (
+	// quickEffect is the average time below which a transaction's effects count as quick. An effect that only queues a row takes
+	// about 20 µs. A statement across a network takes longer than this limit.
+	quickEffect = 100 * time.Microsecond
+
+	savepointSQL     = "savepoint millrace_event"
+	nextSavepointSQL = "release savepoint millrace_event; savepoint millrace_event" // one round trip
+	rollbackToSQL    = "rollback to savepoint millrace_event"
+)
+
+// effectSeries runs effects in one transaction, and notes what they have done to it.
+type effectSeries struct {
+	*effectTx
+	savepoints bool // each effect has a savepoint, so a failure undoes only that effect
+
+	queues         []*queue // the rows of event.QueueInsert, if there are no savepoints
+	anySucceeded   bool     // an effect has succeeded, so later effects see any session settings that it has changed
+	lostRace       bool     // a statement has lost a conflict with another transaction, so no more effects start
+	quick          bool     // the effects took less than quickEffect on average
+	databaseSilent bool     // an effect has run out of time while the database did not answer
+
+	// An effect must not commit or roll back the transaction. These fields are signs that an effect has done so anyway.
+	culprit       *member // the member after whose effect the transaction was over; nil if that is unknown
+	savepointGone bool
+}
 
 // apply runs the effects of the members that have got an inbox row. It skips a member by giving it an error for its caller, or a
 // reason to fall back to Store.Once. If apply returns an error, the transaction cannot commit, and no further effect has run.
-func (t *sharedTx) apply(taken []*member) error {
+// startLimit is how long after the first effect further ones may start.
+func (t *effectSeries) apply(taken []*member, startLimit time.Duration) error {
 	if len(taken) == 0 {
 		return nil
 	}
@@ -35,7 +63,7 @@ func (t *sharedTx) apply(taken []*member) error {
 		case m.ctx.Err() != nil:
 			m.err = infrastructure("batch", context.Cause(m.ctx))
 			continue
-		case time.Since(start) > t.startLimit:
+		case time.Since(start) > startLimit:
 			m.fallbackReason = errNoTime
 			continue
 		case t.lostRace: // an effect has lost a conflict over a lock; finish soon, because the other transaction waits for our locks
@@ -47,12 +75,38 @@ func (t *sharedTx) apply(taken []*member) error {
 		}
 	}
 	// After quick effects, the Batch waits a little longer for full batches.
-	t.effectsWereQuick = time.Since(start) < time.Duration(len(taken))*quickEffect
+	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect
 	return nil
 }
 
+// applyAsOne runs a single effect for all taken members, as a slice needs it. They succeed or fail together. Call done after the
+// transaction: it ends the effect's context.
+func (t *effectSeries) applyAsOne(taken []*member, effect func(ctx context.Context, tx *sql.Tx) error) (done func(), err error) {
+	if len(taken) == 0 {
+		return func() {}, nil
+	}
+	first := taken[0] // each effect belongs to one member, so the first stands for the slice
+	run := t.newRun(first.ctx, &first.event, first.budget)
+	result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
+	_, err = t.afterEffect(run, result)
+	t.queues = []*queue{&run.queuedRows} // commit inserts these rows
+	first.queuedRows = &run.queuedRows   // abandon inserts them instead if the effect has committed by itself
+	for _, m := range taken {
+		m.mayHaveWritten = true
+		if err == nil {
+			m.outcome = Applied
+		}
+	}
+	// The effect has called Commit or Rollback. If it has run ROLLBACK as a statement instead, no member is named as the culprit.
+	// The writes for any event may then have committed by themselves, so abandon gives up all events.
+	if postgres.Done(t.tx) {
+		t.culprit = first
+	}
+	return run.done, err
+}
+
 // runEffect runs the effect of one member. An error means that the transaction cannot commit.
-func (t *sharedTx) runEffect(m *member) error {
+func (t *effectSeries) runEffect(m *member) error {
 	run := t.newRun(m.ctx, &m.event, m.budget)
 	defer func() { run.done() }() // insertRowsOf replaces run.done
 	m.keepsErr = true             // from here on, an error of the member is its own, and survives a failure of the transaction
@@ -70,14 +124,14 @@ func (t *sharedTx) runEffect(m *member) error {
 
 // isOverAfterEffect reports whether the transaction has ended while the latest effect ran. With pgx, afterEffect has noted the answer.
 // With another driver, or if the transaction was cancelled, only the sql.Tx knows.
-func (t *sharedTx) isOverAfterEffect() bool {
+func (t *effectSeries) isOverAfterEffect() bool {
 	pgxCannotTell := t.pgxConn == nil || t.ctx.Err() != nil
 	return t.pgxSawNoTx || pgxCannotTell && postgres.Done(t.tx)
 }
 
 // endWithoutSavepoint finishes an effect that cannot be undone alone. So err, the effect's error, spoils the whole transaction. The
 // effect's queued rows wait for the commit.
-func (t *sharedTx) endWithoutSavepoint(m *member, run *effectRun, err error) error {
+func (t *effectSeries) endWithoutSavepoint(m *member, run *effectRun, err error) error {
 	t.queues = append(t.queues, &run.queuedRows)
 	m.queuedRows = &run.queuedRows
 	if err == nil {
@@ -98,7 +152,7 @@ func (t *sharedTx) endWithoutSavepoint(m *member, run *effectRun, err error) err
 // endWithSavepoint finishes an effect that ran after a savepoint. If the effect has succeeded, it keeps the writes and sets the
 // next savepoint. Otherwise it rolls back to the savepoint. err is the effect's error, and queued says whether it has rows to
 // insert.
-func (t *sharedTx) endWithSavepoint(m *member, run *effectRun, queued bool, err error) error {
+func (t *effectSeries) endWithSavepoint(m *member, run *effectRun, queued bool, err error) error {
 	if err == nil && queued {
 		err = t.insertRowsOf(run)
 	}
@@ -118,7 +172,7 @@ func (t *sharedTx) endWithSavepoint(m *member, run *effectRun, queued bool, err 
 }
 
 // undoEffect rolls back to the savepoint of an effect that has failed with err, and decides what becomes of its member.
-func (t *sharedTx) undoEffect(m *member, run *effectRun, err error) error {
+func (t *effectSeries) undoEffect(m *member, run *effectRun, err error) error {
 	company := failure.First // no earlier effect has left anything in the transaction
 	if t.anySucceeded {      // the settings or locks of an earlier effect may have caused the failure
 		company = failure.Behind
@@ -139,26 +193,26 @@ func (t *sharedTx) undoEffect(m *member, run *effectRun, err error) error {
 
 // savepointError wraps err, the result of releasing m's savepoint or of rolling back to it. It returns nil if err is nil. If err
 // shows that the savepoint is gone, savepointError notes that m's effect has ended the transaction.
-func (t *sharedTx) savepointError(m *member, doing string, err error) error {
+func (t *effectSeries) savepointError(m *member, doing string, err error) error {
 	if err == nil {
 		return nil
 	}
 	state := postgres.State(err)
 	savepointGone := state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint
 	if savepointGone {
-		t.culprit, t.sessionLeftTx = m, true
+		t.culprit, t.savepointGone = m, true
 	}
 	return infrastructure("batch: "+doing, err)
 }
 
 // judge decides whether a member whose effect has failed gets the error, runs again in a batch, or runs again alone. company says
 // whether other effects of the batch could have caused the failure. state is the state in which the effect has left the transaction.
-func (t *sharedTx) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
+func (t *effectSeries) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
 	facts, err := t.observe(run, err)
 	facts.Company, facts.Tx = company, state
 	// An excused timeout does not count as an attempt. observe has excused an effect that started late. A database that does not
 	// answer is the other excuse. That check can cost a ping, so it is made only if needed.
-	if !facts.Excused && t.store.timedOutInSilence(run.ctx, err) {
+	if !facts.Excused && t.store.server.timedOutInSilence(run.ctx, err) {
 		facts.Excused = true
 		t.databaseSilent = true // after the rollback, abandon then waits only briefly for that database
 	}

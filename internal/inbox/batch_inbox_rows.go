@@ -29,10 +29,22 @@ var (
 	takenBatchSQL string
 	//go:embed sql/duplicates_batch.sql
 	duplicatesBatchSQL string
+	//go:embed sql/unmark_batch.sql
+	unmarkBatchSQL string
 )
 
+// sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
+const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
+
+// inboxRows are the rows that a shared transaction writes for its members. take sets the fields.
+type inboxRows struct {
+	*effectTx
+	xid        string        // the transaction's id when it wrote the rows
+	startLimit time.Duration // for how long the transaction may start effects while it locks them; at most batchTime
+}
+
 // take inserts the inbox rows, and returns the members that got one. It sets the outcome or error of the other members.
-func (t *sharedTx) take(members []*member) (taken []*member, err error) {
+func (t *inboxRows) take(members []*member) (taken []*member, err error) {
 	events, ids := make([]*Event, len(members)), make([]string, len(members))
 	// All effects share one lock limit, so the shortest applies.
 	effectLockMS := batchTime.Milliseconds()
@@ -120,7 +132,7 @@ func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event
 
 // rowsOf looks up the rows of events. The result has an entry for each id that has a row. The entry is true if this transaction has
 // inserted the row.
-func (t *sharedTx) rowsOf(ctx context.Context, on postgres.Executor, consumer string, ids []string) (map[string]bool, error) {
+func (t *inboxRows) rowsOf(ctx context.Context, on postgres.Executor, consumer string, ids []string) (map[string]bool, error) {
 	found := map[string]bool{}
 	args := []any{consumer, pq.Array(ids), t.xid}
 	err := postgres.Each(ctx, on, t.store.SQL(takenBatchSQL), args, func(scan postgres.Scan) error {
@@ -135,7 +147,7 @@ func (t *sharedTx) rowsOf(ctx context.Context, on postgres.Executor, consumer st
 
 // classifyMembers finds out which members are taken, duplicates or blocked, after the insert has left some of them out. It returns
 // the taken ones. That costs the batch another round trip.
-func (t *sharedTx) classifyMembers(members []*member, ids []string) (taken []*member, err error) {
+func (t *inboxRows) classifyMembers(members []*member, ids []string) (taken []*member, err error) {
 	found, err := t.rowsOf(t.ctx, t.tx, members[0].event.Consumer, ids)
 	if err != nil {
 		return nil, err
@@ -162,7 +174,7 @@ func someInt(n int64, valid bool) sql.NullInt64 { return sql.NullInt64{Int64: n,
 
 // recordDuplicates records the deliveries whose events had a row already. Each member gets the outcome Duplicate, or
 // ErrPayloadMismatch if its payload differs from the first one.
-func (t *sharedTx) recordDuplicates(members []*member) error {
+func (t *inboxRows) recordDuplicates(members []*member) error {
 	if len(members) == 0 {
 		return nil
 	}
@@ -205,4 +217,33 @@ func (t *sharedTx) recordDuplicates(members []*member) error {
 		}
 	}
 	return rows.Err() // if retention has just deleted a row, its member falls back to Store.Once
+}
+
+// committed reports whether the transaction, which is over, has committed the rows. They commit together, so it looks only at
+// the first.
+func (t *inboxRows) committed(ctx context.Context, on postgres.Executor, taken []*member) (bool, error) {
+	first := &taken[0].event
+	if first.Replayed { // its row has existed before the transaction, so only its state and claim can show the commit
+		var done bool
+		err := postgres.QueryRow(ctx, on, t.store.SQL(sliceTakenSQL), first.Consumer, first.ID, first.Claim).Scan(&done)
+		return done, err
+	}
+	rows, err := t.rowsOf(ctx, on, first.Consumer, []string{first.ID})
+	return rows[first.ID], err
+}
+
+// remove deletes the inbox rows that this transaction has inserted for the chosen members, so that their events do not
+// count as handled.
+func (t *inboxRows) remove(ctx context.Context, on postgres.Executor, taken []*member, chosen func(*member) bool) error {
+	var ids []string
+	for _, m := range taken {
+		if chosen(m) {
+			ids = append(ids, m.event.ID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	_, err := postgres.Exec(ctx, on, t.store.SQL(unmarkBatchSQL), taken[0].event.Consumer, pq.Array(ids), t.xid)
+	return err
 }

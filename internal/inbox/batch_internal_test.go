@@ -21,9 +21,9 @@ func TestAnEventDepartsInTimeWhenTheOneBeforeItHasLeft(t *testing.T) {
 	require.NoError(t, err)
 	first, second := newMember(t.Context(), Event{ID: "a"}, Limits{}), newMember(t.Context(), Event{ID: "b"}, Limits{})
 	second.since = first.since.Add(200 * time.Millisecond)
-	b.join(first)
-	b.join(second)
-	b.leave(first)
+	b.scheduler.join(first)
+	b.scheduler.join(second)
+	b.scheduler.leave(first)
 	testkit.Await(t, second.finished, 20*time.Second, "the second still waits") // alone, so that no database is needed
 }
 
@@ -31,45 +31,48 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
 	for range 3 {
-		require.True(t, b.startSingle(3))
+		require.True(t, b.scheduler.startSingle(3))
 	}
-	require.False(t, b.startSingle(3))
-	b.endSingle()
+	require.False(t, b.scheduler.startSingle(3))
+	b.scheduler.endSingle()
 
 	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
 	next.since = next.since.Add(time.Hour) // no timer can start it
-	b.join(next)
+	b.scheduler.join(next)
 	testkit.Await(t, next.finished, 20*time.Second, "the event waits although a transaction has ended")
 }
 
+// hasRoom reports whether n waiting events would start at once.
+func hasRoom(s *scheduler, n int) bool { return s.loadWith(n).patience() == 0 }
+
 func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
-	backlog := &Batch{size: 60, widest: 16, running: 15, sharing: 15 * 30}
-	require.False(t, backlog.hasRoom(29))
-	require.True(t, backlog.hasRoom(30))
-	fewKeys := &Batch{size: 60, widest: 16, single: 15}
-	require.True(t, fewKeys.hasRoom(1))
+	backlog := &scheduler{shape: shape{size: 60, widest: 16}, running: 15, sharing: 15 * 30}
+	require.False(t, hasRoom(backlog, 29))
+	require.True(t, hasRoom(backlog, 30))
+	fewKeys := &scheduler{shape: shape{size: 60, widest: 16}, single: 15}
+	require.True(t, hasRoom(fewKeys, 1))
 }
 
 func TestQuickEffectsOpenFurtherTransactionsOnlyForFullBatches(t *testing.T) {
-	b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 30}
+	b := &scheduler{shape: shape{size: 60, widest: 16}, running: 3, sharing: 3 * 30}
 	for range 1000 {
 		b.notePace(true)
 	}
 	for range maxQuickLead {
-		require.False(t, b.hasRoom(59))
-		require.True(t, b.hasRoom(60))
+		require.False(t, hasRoom(b, 59))
+		require.True(t, hasRoom(b, 60))
 		b.notePace(false)
 	}
-	require.True(t, b.hasRoom(6), "effects that have become slow spread again")
+	require.True(t, hasRoom(b, 6), "effects that have become slow spread again")
 
-	fewKeys := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 10}
+	fewKeys := &scheduler{shape: shape{size: 60, widest: 16}, running: 3, sharing: 3 * 10}
 	fewKeys.notePace(true)
-	require.True(t, fewKeys.hasRoom(2))
+	require.True(t, hasRoom(fewKeys, 2))
 }
 
 func TestAnEventPassesThreeBatchesThatHangAfterQuickOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &Batch{size: 60, widest: 16, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
+		b := &scheduler{runner: &runner{}, shape: shape{size: 60, widest: 16}, running: 3, sharing: 3 * 2, quickLead: maxQuickLead}
 		m := newMember(t.Context(), Event{ID: "a"}, Limits{})
 		b.join(m)
 		<-m.finished // alone, so that no database is needed
@@ -85,7 +88,7 @@ func TestABatchLearnsWhetherItsEffectsAreQuick(t *testing.T) {
 		require.NoError(t, err)
 		b, err := NewBatch(store, BatchConfig{Size: len(ids), Wait: time.Hour})
 		require.NoError(t, err)
-		b.sharing = 100 // a backlog
+		b.scheduler.sharing = 100 // a backlog
 		var calls errgroup.Group
 		for _, id := range ids {
 			calls.Go(func() error {
@@ -98,7 +101,7 @@ func TestABatchLearnsWhetherItsEffectsAreQuick(t *testing.T) {
 			})
 		}
 		require.NoError(t, calls.Wait())
-		return b.quickLead
+		return b.scheduler.quickLead
 	}
 	require.Zero(t, leadAfter(t, "a", "b"))
 	synctest.Test(t, func(t *testing.T) { // its clock stands still during a statement
@@ -108,49 +111,49 @@ func TestABatchLearnsWhetherItsEffectsAreQuick(t *testing.T) {
 }
 
 func TestLostRacesNarrowBatchesBeforeTheyShrinkThem(t *testing.T) {
-	b := &Batch{config: BatchConfig{Size: 60}, size: 60, widest: 16}
-	shape := func() [2]int { return [2]int{b.width(), b.size} }
+	b := &shape{largest: 60, size: 60, widest: 16}
+	both := func() [2]int { return [2]int{b.width(), b.size} }
 	b.giveWay(30, 16)
-	require.Equal(t, [2]int{8, 60}, shape())
+	require.Equal(t, [2]int{8, 60}, both())
 	for range 15 {
 		b.giveWay(30, 16)
 	}
-	require.Equal(t, [2]int{3, 60}, shape(), "these batches were open together")
+	require.Equal(t, [2]int{3, 60}, both(), "these batches were open together")
 	for range 3 {
 		b.giveWay(60, 3)
 	}
-	require.Equal(t, [2]int{3, 30}, shape())
+	require.Equal(t, [2]int{3, 30}, both())
 	for b.size < 60 {
 		require.Equal(t, 3, b.width())
-		b.resize(b.size, b.size)
+		b.resize(b.size, b.size, 0)
 	}
 	for range 6 * calmBatches {
-		b.resize(60, 60)
+		b.resize(60, 60, 0)
 	}
-	require.Equal(t, [2]int{16, 60}, shape())
+	require.Equal(t, [2]int{16, 60}, both())
 }
 
 func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
 	for range 15 {
-		b.giveWay(b.size, 3)
-		require.True(t, b.startSingle(16))
+		b.scheduler.shape.giveWay(b.scheduler.shape.size, 3)
+		require.True(t, b.scheduler.startSingle(16))
 	}
 	for range 15 * calmBatches {
-		require.Equal(t, 1, b.size)
-		require.True(t, b.startSingle(16))
-		b.endSingle()
+		require.Equal(t, 1, b.scheduler.shape.size)
+		require.True(t, b.scheduler.startSingle(16))
+		b.scheduler.endSingle()
 	}
-	require.Equal(t, 2, b.size)
+	require.Equal(t, 2, b.scheduler.shape.size)
 }
 
 func TestBatchesThatRunOutOfTimeShrinkUntilTheyFit(t *testing.T) {
-	b := &Batch{size: 60, widest: 16}
-	b.resize(30, 1)
+	b := &shape{size: 60, widest: 16}
+	b.resize(30, 1, 0)
 	require.Equal(t, 45, b.size, "one slow effect changes little")
 	for range 16 {
-		b.resize(30, 20)
+		b.resize(30, 20, 0)
 	}
 	require.Equal(t, 15, b.size)
 }

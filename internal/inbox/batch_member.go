@@ -38,7 +38,7 @@ type member struct {
 	err            error
 	fallbackReason error
 
-	fallsBack     bool // set by runBatch at the end: the event has no result, and Batch.single counts it
+	fallsBack     bool // set by the scheduler at the end: the event has no result, and counts as single
 	resultIsFinal bool // set by sharedTx.abandon: an effect has ended the transaction, and this event must not run again
 }
 

@@ -10,12 +10,10 @@ package inbox
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"errors"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
@@ -29,20 +27,10 @@ const (
 	batchTime = time.Second
 	// batchLockTimeout limits the wait for another transaction that handles one of the events. It is short because all members wait.
 	batchLockTimeout = 100 * time.Millisecond
-	// quickEffect is the average time below which a transaction's effects count as quick. An effect that only queues a row takes
-	// about 20 µs. A statement across a network takes longer than this limit.
-	quickEffect = 100 * time.Microsecond
-
-	savepointSQL     = "savepoint millrace_event"
 	checkSQL         = "select pg_current_xact_id_if_assigned()::text"
-	nextSavepointSQL = "release savepoint millrace_event; savepoint millrace_event" // one round trip
-	rollbackToSQL    = "rollback to savepoint millrace_event"
 )
 
 var (
-	//go:embed sql/unmark_batch.sql
-	unmarkBatchSQL string
-
 	errEnded   = errors.New("an effect has ended the transaction")
 	errNoTime  = errors.New("the shared transaction was open for too long")
 	errGaveWay = errors.New("another effect of the batch lost a race for a lock")
@@ -52,25 +40,24 @@ var (
 // sharedTx is one transaction of a Batch, or the transaction of a slice in Store.OnceAll.
 type sharedTx struct {
 	effectTx
-	savepoints bool          // each effect has a savepoint, so a failure undoes only that effect
-	xid        string        // the transaction's id when it inserted the inbox rows
-	startLimit time.Duration // how long after the first effect further ones may start; take sets it, to at most batchTime
-	queues     []*queue      // the rows of event.QueueInsert, if there are no savepoints
-	keys       *takenKeys    // the keys whose next events become due; nil unless the members have waited in the inbox
+	rows    inboxRows
+	effects effectSeries
+	keys    *takenKeys // the keys whose next events become due; nil unless the members have waited in the inbox
 
-	anySucceeded      bool // an effect has succeeded, so later effects see any session settings that it has changed
-	queuedInsertBegun bool // insertQueued has begun to insert the rows in queues
+	queuedInsertBegun bool // insertQueued has begun to insert the effects' queued rows
 	committing        bool // COMMIT is being sent; until then, ErrOutcomeUnknown can only come from an effect's own transaction
-	lostRace          bool // a statement has lost a conflict with another transaction, so no more effects start
-	effectsWereQuick  bool // the effects took less than quickEffect on average
 
-	// An effect must not commit or roll back the shared transaction. These fields are signs that an effect has done so anyway.
-	culprit       *member // the member after whose effect the transaction was over; nil if that is unknown
-	sessionLeftTx bool    // a savepoint was gone, or check has found neither the transaction's id nor its commit
-
-	// These fields are the conclusions, once the inbox rows have been looked up.
+	// An effect must not commit or roll back the shared transaction. These fields are set if one has done so anyway.
+	sessionLeftTx     bool // check has found neither the transaction's id nor its commit
 	committedByEffect bool // check has found an effect's own COMMIT; the remaining steps run outside the transaction
 	endedByEffect     bool // check or abandon has found or suspects an effect's own COMMIT or ROLLBACK, so writes may be permanent
+}
+
+func newSharedTx(store *Store, limits Limits, savepoints bool) *sharedTx {
+	t := &sharedTx{effectTx: effectTx{store: store, limits: limits}}
+	t.rows = inboxRows{effectTx: &t.effectTx}
+	t.effects = effectSeries{effectTx: &t.effectTx, savepoints: savepoints}
+	return t
 }
 
 // run runs the transaction, and sets each member's outcome or error. A member that gets neither must be handled again, for example
@@ -90,7 +77,7 @@ func (t *sharedTx) run(members []*member) error {
 	if err == nil {
 		return nil
 	}
-	t.lostRace = t.lostRace || failure.LostRace(err)
+	t.effects.lostRace = t.effects.lostRace || failure.LostRace(err)
 	t.resetResults(members, err)
 	return err
 }
@@ -131,9 +118,21 @@ func (t *sharedTx) runSteps(members []*member) error {
 		return infrastructure("batch: take events", context.Canceled)
 	}
 	t.extend(t.limits.IdleTimeout) // from here on, only this time limit cancels the transaction
-	err = t.apply(taken)
+	err = t.effects.apply(taken, t.rows.startLimit)
 	return t.commitOrAbandon(taken, err)
 }
+
+// take writes the members' inbox rows, and returns the members that got one. The members are all new, or all parked.
+func (t *sharedTx) take(members []*member) (taken []*member, err error) {
+	if !members[0].event.Replayed {
+		return t.rows.take(members)
+	}
+	taken, t.keys, err = takeClaimed(&t.rows, members)
+	return taken, err
+}
+
+// releaseAfterwards releases the keys of parked members, if the transaction itself could not.
+func (t *sharedTx) releaseAfterwards() { t.keys.releaseAfter(&t.effectTx, t.endedByEffect) }
 
 // commitOrAbandon ends the transaction after its effects. It commits unless err, the result of running them, is set.
 func (t *sharedTx) commitOrAbandon(taken []*member, err error) error {
@@ -163,10 +162,10 @@ func (t *sharedTx) commit(taken []*member) error {
 		return err
 	}
 	unhandled := func(m *member) bool { return m.outcome != Applied }
-	if err := t.deleteInboxRows(t.ctx, t.tx, taken, unhandled); err != nil {
+	if err := t.rows.remove(t.ctx, t.tx, taken, unhandled); err != nil {
 		return infrastructure("batch: give events back", err)
 	}
-	if err := t.releaseTaken(); err != nil {
+	if err := t.keys.releaseIn(&t.effectTx, t.endedByEffect); err != nil {
 		return infrastructure("batch: release followers", err)
 	}
 	// Check the context first. Once Commit has been called, its error does not tell whether COMMIT was sent.
@@ -190,7 +189,7 @@ func (t *sharedTx) commitFailed(err error) error {
 	err = commitError(err)
 	err = verdict.Explain(err) // says whether the database or a handler is at fault
 	// One effect may be at fault, for example through a deferred constraint. The members must then run again to find it.
-	if !t.savepoints && !IsInfrastructure(err) {
+	if !t.effects.savepoints && !IsInfrastructure(err) {
 		return errSpoilt
 	}
 	return err
@@ -199,13 +198,13 @@ func (t *sharedTx) commitFailed(err error) error {
 // check finds out whether an effect has ended the transaction or ignored an SQL error, by asking for the transaction's id. With
 // savepoints, check does nothing: after either mistake, the release of the effect's savepoint has already failed.
 func (t *sharedTx) check(taken []*member) error {
-	if t.savepoints || len(taken) == 0 {
+	if t.effects.savepoints || len(taken) == 0 {
 		return nil
 	}
 	var xid sql.NullString
 	err := t.tx.QueryRowContext(t.ctx, checkSQL).Scan(&xid)
 	switch {
-	case err == nil && xid.String == t.xid:
+	case err == nil && xid.String == t.rows.xid:
 		return nil
 	case err == nil: // the session is in another transaction, or in none
 		return t.continueAfterCommit(taken)
@@ -215,18 +214,71 @@ func (t *sharedTx) check(taken []*member) error {
 	return infrastructure("batch: check transaction", err)
 }
 
+// continueAfterCommit is called if all effects have succeeded, but the session has left the transaction. If an effect has
+// committed, every effect has still run exactly once, so the batch can end as usual. Otherwise continueAfterCommit returns an
+// error.
+func (t *sharedTx) continueAfterCommit(taken []*member) error {
+	committed, err := t.rows.committed(t.ctx, t.tx, taken)
+	if err != nil || !committed {
+		t.sessionLeftTx = true
+		return infrastructure("batch: check transaction", errors.Join(errEnded, err))
+	}
+	t.committedByEffect, t.endedByEffect = true, true
+	for _, m := range taken {
+		if m.mayHaveWritten {
+			t.store.reportCommit(&m.event)
+		}
+	}
+	return nil
+}
+
 // insertQueued inserts the queued rows of effects that ran without savepoints. An error cannot be traced to one effect, so it spoils
 // the whole transaction. The time limit is short, so that all members have time left to run again.
 func (t *sharedTx) insertQueued() error {
 	ctx, cancel := context.WithTimeout(t.ctx, insertTime)
 	defer cancel()
 	t.queuedInsertBegun = true
-	if err := insertQueued(ctx, t.tx, t.queues); err != nil {
-		t.lostRace = failure.LostRace(err)
+	if err := insertQueued(ctx, t.tx, t.effects.queues); err != nil {
+		t.effects.lostRace = failure.LostRace(err)
 		return errSpoilt
 	}
 	t.extend(0) // only the time for the commit remains
 	return nil
+}
+
+// abandon rolls the transaction back after the error cause. Usually that is all, and abandon returns cause. But if an effect had
+// ended the transaction before, abandon gives a final result to each member that must not run again, and returns errEnded.
+func (t *sharedTx) abandon(taken []*member, cause error) error {
+	state := t.rollBack(failure.Usable) // stays Usable unless the rollback shows something else
+	anyWrote := slices.ContainsFunc(taken, func(m *member) bool { return m.mayHaveWritten })
+	if !anyWrote { // no effect has run, or savepoints have undone them all
+		return cause
+	}
+	signs := endSigns{
+		committed: t.committedByEffect, leftTx: t.sessionLeftTx || t.effects.savepointGone, noTxAtRollback: state == failure.Escaped,
+		hasCulprit: t.effects.culprit != nil, cancelled: t.ctx.Err() != nil, queuedInsertBegun: t.queuedInsertBegun,
+	}
+
+	// Look for a commit in any case, because an effect may have committed and then begun another transaction. A database that is only
+	// slow gets the full time, because after an unnoticed commit, the events that have not run would be lost.
+	limit := postgres.SettleTimeout
+	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
+	lostInShutdown := state == failure.Lost && slices.ContainsFunc(taken, stopped)
+	if !signs.accuseAnEffect() && (t.effects.databaseSilent || signs.cancelled || lostInShutdown) {
+		limit = answerTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	committed, lookupErr := t.rows.committed(ctx, t.store.db, taken)
+	signs.committed, signs.lookupFailed = signs.committed || committed, lookupErr != nil
+
+	end := signs.ending()
+	if end == rolledBack {
+		return cause
+	}
+	repair{rows: &t.rows, taken: taken, culprit: t.effects.culprit}.run(end, lookupErr)
+	t.endedByEffect = true // the Batch shares no more transactions after this
+	return infrastructure("batch", errEnded)
 }
 
 // cancelWithMembers cancels the transaction once the contexts of all members have ended, so a shutdown never waits for a connection
@@ -250,20 +302,4 @@ func (t *sharedTx) cancelWithMembers(members []*member) (detach func() bool) {
 		close(stop)
 		return <-alive
 	})
-}
-
-// deleteInboxRows deletes the inbox rows that this transaction has inserted for the chosen members, so that their events do not
-// count as handled.
-func (t *sharedTx) deleteInboxRows(ctx context.Context, on postgres.Executor, taken []*member, chosen func(*member) bool) error {
-	var ids []string
-	for _, m := range taken {
-		if chosen(m) {
-			ids = append(ids, m.event.ID)
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	_, err := postgres.Exec(ctx, on, t.store.SQL(unmarkBatchSQL), taken[0].event.Consumer, pq.Array(ids), t.xid)
-	return err
 }

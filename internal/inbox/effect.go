@@ -8,6 +8,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -39,8 +40,7 @@ type effectTx struct {
 	pgxConn *postgres.Held // lets an effect reach the pgx connection under tx; nil with other drivers
 	endTx   func()         // rolls back unless tx is over, and frees the connection; it may be called again
 
-	pgxSawNoTx     bool // set by afterEffect: pgx has reported that the session is in no transaction, so the effect has ended it
-	databaseSilent bool // set when a failure is judged: an effect has run out of time while the database did not answer
+	pgxSawNoTx bool // set by afterEffect: pgx has reported that the session is in no transaction, so the effect has ended it
 }
 
 // begin waits for a slot and a connection, and begins the transaction. first is its first or only event, and terms are the
@@ -69,8 +69,51 @@ func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
 	return t.connect(ctx)
 }
 
+// connect gets a connection and begins the transaction. A failure is usually an outage.
+//
+// The exception is a user's hook on the pool that refuses this event, for example because its tenant is unknown. Such a failure must
+// count. The hook knows the event only through the values of ctx, so connect tries to begin another transaction without them. If
+// that succeeds, either the hook has refused the event, or an outage has just ended. connect blames the event only if a second try
+// has the same result.
+//
+// This guess is wrong if the hook refuses every event, for example while a service that it asks is down. Those events are then
+// blamed too.
+func (t *effectTx) connect(ctx context.Context) (err error) {
+	db, options := t.store.db, t.store.isolation.options()
+	for try := 1; ; try++ {
+		t.tx, t.session, t.endTx, err = postgres.HoldSession(ctx, db, options)
+		t.pgxConn = t.session.Held
+		switch {
+		case err == nil:
+			return nil
+		case IsInfrastructure(err) || !postgres.OthersCanBegin(ctx, db, options, err): // the latter begins without the values of ctx
+			return infrastructure("begin", err)
+		case try == 2:
+			return failure.Lasting(fmt.Errorf("inbox: the pool refuses this event a connection: %w", err))
+		}
+	}
+}
+
 // begunInTime stops the timer of the BeginTimeout. It returns false if the timer has already cancelled the transaction.
 func (t *effectTx) begunInTime() bool { return t.lifetime == nil || t.lifetime.Stop() }
+
+// rollBack ends the transaction, frees its connection, and returns the state that the transaction was in. The result of the
+// rollback often shows that state. If it shows nothing unusual, rollBack returns before, the state that the caller has seen.
+func (t *effectTx) rollBack(before failure.TxState) failure.TxState {
+	err := t.tx.Rollback()
+	t.endTx()
+	switch {
+	case errors.Is(err, sql.ErrTxDone):
+		return failure.Ended // the effect has called Commit or Rollback, or the transaction was cancelled
+	case t.pgxSawNoTx, postgres.NoTransaction(err), before == failure.Escaped:
+		return failure.Escaped // the effect has run COMMIT or ROLLBACK as a statement
+	case postgres.Busy(err):
+		return failure.Busy // the effect has left rows open
+	case err != nil:
+		return failure.Lost // the connection is gone
+	}
+	return before
+}
 
 // end rolls back unless the transaction is over, and frees its connection and its slot.
 func (t *effectTx) end() {
@@ -165,6 +208,20 @@ func (t *effectTx) afterEffect(run *effectRun, result error) (queued bool, err e
 	result = guard.Safe(result) // replaces an error whose methods panic, such as a nil pointer
 	err = cmp.Or(result, writerErr)
 	return run.queuedRows.close(err)
+}
+
+// observe returns the facts about a failed run that are known without asking the server. The run is excused if it has started late,
+// so that its timeout does not count. observe also returns err, with advice added if the effect timed out while it waited for a
+// connection.
+func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
+	ended := run.ctx.Err()
+	f := failure.Facts{
+		Error: failure.KindOf(err), Excused: run.startedLate,
+		TimedOut: errors.Is(ended, context.DeadlineExceeded), Stopped: errors.Is(ended, context.Canceled),
+	}
+	// Starved means that the effect timed out while it waited for a second connection, which other effects held.
+	f.Starved, err = t.slot.noteStarvation(&run.watch, err, run.allowed)
+	return f, err
 }
 
 // overran reports whether HandlerTimeout has passed.

@@ -8,7 +8,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/attachment"
@@ -30,14 +29,12 @@ var pools attachment.Map[sql.DB, *pool]
 //
 // A pool must not refer to its sql.DB, or neither is ever freed.
 type pool struct {
-	slots slots.Pool
-
-	mu      sync.Mutex
-	pollers map[string]*poller // by schema
+	slots   slots.Pool
+	pollers pollers
 }
 
 func poolOf(db *sql.DB) *pool {
-	p, _ := pools.LoadOrStore(db, &pool{pollers: map[string]*poller{}})
+	p, _ := pools.LoadOrStore(db, &pool{pollers: pollers{bySchema: map[string]*poller{}}})
 	return p
 }
 

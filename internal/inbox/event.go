@@ -1,17 +1,22 @@
 package inbox
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
 	"unicode"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox/internal/slots"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
 // Event is one event as it reached one consumer.
@@ -70,6 +75,27 @@ func (e Event) Validate() error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// isPerTopic reports whether the event's id is unique only within its topic. ctx is that of its delivery.
+func (e *Event) isPerTopic(ctx context.Context) bool {
+	return e.Delivery.Topic != "" && columns.IsPerTopic(ctx, e.ID)
+}
+
+// isOtherThan reports whether the row that has the event's id and this topic is another event's. duplicates_batch.sql has the same rule.
+func (e *Event) isOtherThan(ctx context.Context, topic string) bool {
+	return e.isPerTopic(ctx) && topic != "" && topic != e.Delivery.Topic
+}
+
+// isCorrection reports whether the event is an operator's correction. Such an event never shares a transaction: in a batch, the row of
+// its original says "done" before the original's effect has succeeded.
+func (e *Event) isCorrection() bool {
+	_, ok := header.CorrectionOf(e.Headers)
+	return ok
+}
+
+func (e *Event) logFields() watermill.LogFields {
+	return logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers).Fields()
 }
 
 // idRefused reports whether err can mean that the database's encoding lacks a character of the event's id. That is impossible for a

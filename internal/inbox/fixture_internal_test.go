@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 )
 
 // newSubscription returns a subscription of a declared process, whose steps the test takes. None of its timers fires during a test.
@@ -22,13 +22,12 @@ func newSubscription(t *testing.T) (*parkedSubscription, *sql.DB) {
 	db := testkit.Migrated(t)
 	store, err := NewStore(db, Config{})
 	require.NoError(t, err)
-	s := &parkedSubscription{
-		statements: t.Context(), store: store, topic: "orders", logger: watermill.NopLogger{}, interval: time.Hour, floor: noFloor,
-		messages: make(chan *message.Message), answers: make(chan answer), delays: delays{},
-		config: SubscriberConfig{
-			Consumer: "mail", Parallelism: 1, PollInterval: time.Hour, SweepInterval: time.Hour, ClaimTime: time.Hour, CloseTimeout: time.Hour,
-		},
+	config := SubscriberConfig{
+		Consumer: "mail", Parallelism: 1, PollInterval: time.Hour, SweepInterval: time.Hour, ClaimTime: time.Hour, CloseTimeout: time.Hour,
 	}
+	life := lifetime{running: t.Context(), handling: t.Context(), statements: t.Context()}
+	set := &setup{store: store, config: config, logger: watermill.NopLogger{}, topic: "orders", life: life}
+	s := newParkedSubscription(set, transport.Consumer{}, &sharedOutage{})
 	s.process = roster.NewProcess(db, postgres.DefaultSchema, s.logger)
 	s.process.Add(roster.Entry{Consumer: "mail", Topic: "orders", Others: true})
 	require.NoError(t, s.process.Declare(t.Context()))

@@ -24,68 +24,15 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrPayloadMismatch means that the inbox knows the event_id with a different payload. The error is permanent.
-var ErrPayloadMismatch = errors.New("another payload was handled under this event_id")
-
-// ErrBlocked means that an event was not handled because an event with its record key is parked. Call Store.ParkBehind to let it wait.
-// The error also wraps ErrInfrastructure, so code that does not check for ErrBlocked delivers the event again.
-//
-// An event without a key is normally never blocked. The exception is a refill, which copies missed events into the inbox. If a refill has
-// copied events without a key, they block other events without a key until they are finished.
-var ErrBlocked = errors.New("events of this key are parked")
-
-var (
-	//go:embed sql/mark.sql
-	markSQL string
-	//go:embed sql/duplicate.sql
-	duplicateSQL string
-)
+//go:embed sql/duplicate.sql
+var duplicateSQL string
 
 // knownSQL says whether an event has a row, in any state.
 const knownSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text)`
 
-// Once runs effect in the transaction that writes the event's inbox row. The event therefore takes effect once for its consumer, despite
-// redeliveries, crashes and takeovers. If the inbox knows the event_id already, with the same or another payload, Once records the
-// delivery and does not run effect. When a parked event takes effect, the same transaction makes the next event of its key due. Only one
-// of an event and its corrections (Store.Correct) takes effect. The others are then duplicates.
-//
-// The effect's context carries the transaction (event.TxFromContext) and ends with ctx or at the time limit. An error, a panic or
-// runtime.Goexit rolls the transaction back. Above read committed, Once runs the effect again after a serialization failure, up to ten
-// times.
-//
-// The effect must neither commit nor roll back. If it commits, the event counts as handled, whatever the effect returns. If it runs the
-// statement ROLLBACK, each of its later statements commits by itself. A retry would repeat those writes, so Once stores the event as a
-// dead letter. Both cases are logged, and their errors are permanent.
-//
-// Once cannot detect every such mistake:
-//   - If the effect runs ROLLBACK and BEGIN and returns nil, its later writes commit without the inbox row. Only reconciliation reports
-//     this.
-//   - If a ROLLBACK goes unnoticed, a retry can repeat the writes that followed it.
-//   - A crash or an outage can hide that the effect has committed.
-//
-// Until ctx ends, Once waits for a connection and for any transaction that handles the same event. The effect's time limit starts after
-// that wait. The commit is durable even if synchronous_commit is off.
-//
-// If the pool has a limit (SetMaxOpenConns), all Stores on it share its connections by these rules:
-//   - Effects leave two connections free for other work. If the limit is 2 or 3, they leave only one.
-//   - One more connection is kept for consumers that currently have none.
-//   - Parked events use at most three quarters of the rest. In a tiny pool, they may still use two connections. Each consumer may
-//     always use one for its parked events.
-//
-// An effect that uses the pool besides its transaction needs a second connection. If the effect times out while it waits for that
-// connection, the Stores run fewer effects at once for a while. The timeout counts as a failed attempt only if effects were already
-// limited to one at a time.
-//
-// The error wraps:
-//   - ErrInfrastructure if the database failed, and also ErrOutcomeUnknown if COMMIT was not confirmed.
-//   - ErrInfrastructure if the effect timed out because it started late: after a long wait, the deadline of ctx left it less than half
-//     of its time limit. This timeout does not count as an attempt.
-//   - ErrPayloadMismatch if the event_id is known with another payload.
-//   - ErrBlocked if an event with the same record key is parked.
-//   - The effect's own error otherwise, and also context.DeadlineExceeded if the effect timed out.
-//
-// An effect that returns nil after its context has ended is rolled back, because it may have hidden the error of a cancelled call. The
-// error then wraps that of the context.
+// Once runs effect in the transaction that writes the event's inbox row, so the event takes effect once for its consumer. If the row
+// exists already, Once records the delivery and does not run effect. Above read committed, it repeats the transaction after a
+// serialization failure. The public package's Store.Once states the whole contract, with all errors.
 func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ctx context.Context, tx *sql.Tx) error) (Outcome, error) {
 	if err := errors.Join(e.Validate(), limits.Validate()); err != nil {
 		return 0, fmt.Errorf("inbox: %w", err)
@@ -125,7 +72,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
 	if e.Replayed {
-		t.worker = markOf(ctx, e) // the Subscriber's worker that has delivered the event, and may get the key's next one
+		t.stored.worker = markOf(ctx, e) // the Subscriber's worker that has delivered the event, and may get the key's next one
 	}
 	t.prepareOpening(budget)
 	terms := admission.Of(ctx, e.Consumer, e.ID) // they let begin notice that the consumer was paused or stopped meanwhile
@@ -142,7 +89,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	if !taken {
 		return s.notTaken(t.ctx, t.tx, e)
 	}
-	needless, err := t.replaceOriginals()
+	needless, err := s.replaceOriginals(t.ctx, t.tx, &e)
 	if err != nil {
 		return 0, infrastructure("replace the original", err)
 	}
@@ -175,58 +122,6 @@ const (
 	// NotBlocked means that the event's key is free again. Handle the event.
 	NotBlocked
 )
-
-// prepareOpening sets up the statement that takes the event, so that a pgx pool can send it together with BEGIN in one round trip.
-//
-// It does nothing with NoPrepare. It also does nothing for a new event that probably has no route, because soleTx.insert uses
-// another statement for that event.
-func (t *soleTx) prepareOpening(budget time.Duration) {
-	insertsSkip := t.event.presumedSkip != nil && !t.event.Replayed
-	if t.store.noPrepare || insertsSkip {
-		return
-	}
-	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
-	t.opening = o
-	if !t.event.Replayed {
-		o.Statement, o.Args = t.store.SQL(markSQL), t.insertArgs(budget)
-		return
-	}
-	// Set the timeouts beforehand: take.sql could wait for a lock before it has set them itself.
-	o.Setup = append(o.Setup,
-		"set local "+postgres.IdleSetting+" = '"+postgres.Milliseconds(t.limits.IdleTimeout)+"'",
-		"set local lock_timeout = '"+postgres.Milliseconds(t.limits.LockTimeout)+"'")
-	t.prepareTake(o, budget, nil) // nil: only a dead letter needs the hash of its payload
-}
-
-// insertArgs returns the parameters of mark.sql, the statement that inserts the row of a new event.
-func (t *soleTx) insertArgs(budget time.Duration) []any {
-	e := t.event
-	hash := sha256.Sum256(e.Payload)
-	identity := []any{e.Consumer, e.ID, e.attempts()}
-	hashes := []any{hash[:], e.WaitHash()} // of the payload, and of the key that must not be blocked
-	limits := []any{postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLockMS(budget)}
-	return slices.Concat(identity, e.Coordinates(), hashes, limits)
-}
-
-// insert inserts the event's inbox row, or reads the result if the INSERT was already sent with BEGIN. It returns false if the event
-// has a row already or its key is blocked.
-func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
-	var n int64
-	s, o := t.store, t.opening
-	switch {
-	case t.event.presumedSkip != nil: // only the statement for batches can insert a row as a skip
-		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
-		return rows.count == 1, err
-	case o == nil: // Config.NoPrepare
-		n, err = postgres.Affected(t.tx.ExecContext(t.ctx, s.SQL(markSQL), t.insertArgs(budget)...))
-	case o.Sent: // the pool has sent the INSERT with BEGIN, and has left its result in o
-		n, err = o.Rows, o.Failure
-	default: // this pool cannot send a statement together with BEGIN
-		// insertRow is mark.sql as a statement that the database session keeps prepared.
-		n, err = postgres.Affected(s.insertRow.begin(t.ctx, t.tx, s.isolation, o.Args...))
-	}
-	return n == 1, err
-}
 
 // chooseID chooses the id for a dead-letter record that was put back on its event's topic. Such a record has two ids: its own, and
 // that of the original event. Normally the original event's id is used. But if the inbox already has a row for the record's own id,
@@ -290,16 +185,6 @@ func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same 
 	}
 	s.reportOtherTopic(&e, topic)
 	return same, nil
-}
-
-// isPerTopic reports whether the event's id is unique only within its topic. ctx is that of its delivery.
-func (e *Event) isPerTopic(ctx context.Context) bool {
-	return e.Delivery.Topic != "" && cols.IsPerTopic(ctx, e.ID)
-}
-
-// isOtherThan reports whether the row that has the event's id and this topic is another event's. duplicates_batch.sql has the same rule.
-func (e *Event) isOtherThan(ctx context.Context, topic string) bool {
-	return e.isPerTopic(ctx) && topic != "" && topic != e.Delivery.Topic
 }
 
 // reportOtherTopic logs an error if a duplicate arrives on another topic than the first event with its event_id. It logs once for each

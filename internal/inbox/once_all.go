@@ -14,12 +14,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
-	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 // OnceAll runs one effect for several events of a consumer, in the transaction that writes their inbox rows. The effect gets the
-// indexes of the events that are not duplicates, and is not called if there are none. Most programs use handlers.Event.OnSlice.
+// indexes of the events that are not duplicates, and is not called if there are none.
 //
 // Without an error, each outcome is Applied or Duplicate. After an error, pass the events to Once, or try fewer of them. The error
 // says nothing about any single event, so do not count it as an attempt. One error comes with outcomes: with ErrBlocked, the outcome
@@ -49,7 +47,8 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	members := membersOf(ctx, events, budget)
 	// The transaction must outlive ctx to commit during a shutdown. Until the events are taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock.
-	t := &sharedTx{effectTx: effectTx{store: s, limits: limits}}
+	const savepoints = false
+	t := newSharedTx(s, limits, savepoints)
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
@@ -57,11 +56,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	if err := t.begin(&events[0], admission.Terms{}); err != nil { // no terms: begin checks for no pause, and has no time limit
 		return nil, err
 	}
-	take := t.take // inserts the rows of new events
-	if events[0].Replayed {
-		take = t.takeClaimed // changes the existing rows to done
-	}
-	taken, err := take(members)
+	taken, err := t.take(members)
 	if err != nil {
 		return nil, infrastructure("take events", err)
 	}
@@ -72,9 +67,11 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	if slices.Contains(outcomes, Blocked) {
 		return outcomes, infrastructure("take events", ErrBlocked)
 	}
-	t.extend(limits.IdleTimeout)     // from here on, only this time limit cancels the transaction
-	defer t.releaseTakenAfterwards() // makes the next event of each key due, if the transaction itself could not
-	if err := t.applyAll(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) }); err != nil {
+	t.extend(limits.IdleTimeout) // from here on, only this time limit cancels the transaction
+	defer t.releaseAfterwards()  // makes the next event of each key due, if the transaction itself could not
+	done, err := t.effects.applyAsOne(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) })
+	defer done()
+	if err := t.commitOrAbandon(taken, err); err != nil { // without a taken member, only the records of duplicates commit
 		return nil, err
 	}
 	return outcomes, nil
@@ -143,30 +140,4 @@ func outcomesOf(members, taken []*member) (outcomes []Outcome, fresh []int) {
 		}
 	}
 	return outcomes, fresh
-}
-
-// applyAll runs the one effect for all taken members, and commits. Without a taken member, it commits only the records of the
-// duplicates.
-func (t *sharedTx) applyAll(taken []*member, effect func(ctx context.Context, tx *sql.Tx) error) (err error) {
-	if len(taken) > 0 {
-		first := taken[0] // sharedTx expects each effect to belong to one member, so the first stands for the slice
-		run := t.newRun(first.ctx, &first.event, first.budget)
-		defer run.done()
-		result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
-		_, err = t.afterEffect(run, result)
-		t.queues = []*queue{&run.queuedRows} // commit inserts these rows
-		first.queuedRows = &run.queuedRows   // abandon inserts them instead if the effect has committed by itself
-		for _, m := range taken {
-			m.mayHaveWritten = true
-			if err == nil {
-				m.outcome = Applied
-			}
-		}
-		// The effect has called Commit or Rollback. If it has run ROLLBACK as a statement instead, no member is named as the culprit.
-		// The writes for any event may then have committed by themselves, so abandon gives up all events.
-		if postgres.Done(t.tx) {
-			t.culprit = first
-		}
-	}
-	return t.commitOrAbandon(taken, err)
 }

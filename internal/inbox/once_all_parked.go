@@ -27,9 +27,6 @@ var (
 	releaseKeysSQL string
 )
 
-// sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
-const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
-
 // releaseSettingsSQL prepares a slice's transaction for the release of its keys. It restores the role, because the effect may have
 // run SET LOCAL ROLE. It also restores the normal lock limit, because the effect had a very short one.
 const releaseSettingsSQL = "select set_config('role', $1::text, true), set_config('lock_timeout', $2::text, true), {{by_index}}"
@@ -44,15 +41,15 @@ type takenKeys struct {
 	fixedSnapshot bool   // the isolation level is above read committed, so the transaction does not see later commits
 }
 
-// takeClaimed changes the rows of replayed events to done, and notes their keys in t.keys. It returns the members that it has
-// taken. A member is missing if its event has been finished or claimed again meanwhile.
-func (t *sharedTx) takeClaimed(members []*member) ([]*member, error) {
+// takeClaimed changes the rows of replayed events to done, and returns the members that it has taken, and their keys.
+// A member is missing if its event has been finished or claimed again meanwhile.
+func takeClaimed(t *inboxRows, members []*member) (taken []*member, keys *takenKeys, err error) {
 	first := &members[0].event
 	ids, claims := make(pq.StringArray, len(members)), make(pq.Int64Array, len(members))
 	for i, m := range members {
 		ids[i], claims[i] = m.event.ID, m.event.Claim
 	}
-	keys := &takenKeys{consumer: first.Consumer, topic: first.Delivery.Topic}
+	keys = &takenKeys{consumer: first.Consumer, topic: first.Delivery.Topic}
 	// Both lock limits are short, because all events of the slice wait together.
 	takeLock := min(t.limits.LockTimeout, batchLockTimeout)
 	effectLockMS := min(batchTime.Milliseconds(), t.limits.effectLockMS(members[0].budget))
@@ -64,63 +61,64 @@ func (t *sharedTx) takeClaimed(members []*member) ([]*member, error) {
 	var idList, hashList []byte    // JSON arrays: the ids of the taken events, and the hashes of their keys
 	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
 	row := t.tx.QueryRowContext(t.ctx, t.store.SQL(sliceTakeSQL), args...)
-	err := row.Scan(&idList, &hashList, &keys.noneParked, &t.xid, &keys.role, &keys.fixedSnapshot, ignoredSettings)
+	err = row.Scan(&idList, &hashList, &keys.noneParked, &t.xid, &keys.role, &keys.fixedSnapshot, ignoredSettings)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var taken []string
-	if err := errors.Join(json.Unmarshal(idList, &taken), json.Unmarshal(hashList, &keys.hashes)); err != nil {
-		return nil, err
+	var takenIDs []string
+	if err := errors.Join(json.Unmarshal(idList, &takenIDs), json.Unmarshal(hashList, &keys.hashes)); err != nil {
+		return nil, nil, err
 	}
-	t.keys = keys
-	if len(taken) == len(members) {
-		return members, nil
+	if len(takenIDs) == len(members) {
+		return members, keys, nil
 	}
-	notTaken := func(m *member) bool { return !slices.Contains(taken, m.event.ID) }
-	return slices.DeleteFunc(slices.Clone(members), notTaken), nil
+	notTaken := func(m *member) bool { return !slices.Contains(takenIDs, m.event.ID) }
+	return slices.DeleteFunc(slices.Clone(members), notTaken), keys, nil
 }
 
-// hasKeys reports whether the transaction has keys to release.
-func (t *sharedTx) hasKeys() bool { return t.keys != nil && len(t.keys.hashes) > 0 }
+// isEmpty reports whether there is no key to release. keys is nil for events that have not waited in the inbox.
+func (keys *takenKeys) isEmpty() bool { return keys == nil || len(keys.hashes) == 0 }
 
-// releasesLater reports whether the keys must be released in a second transaction. With a fixed snapshot, the first would miss a
+// needSecondTx reports whether the keys must be released in a second transaction. With a fixed snapshot, the first would miss a
 // follower that was stored after its start. And if the effect has ended the first transaction, nothing more can run in it.
-func (t *sharedTx) releasesLater() bool { return t.keys.fixedSnapshot || t.endedByEffect }
+func (keys *takenKeys) needSecondTx(endedByEffect bool) bool {
+	return keys.fixedSnapshot || endedByEffect
+}
 
-// releaseTaken makes the next event of each taken key due, as the last step before the commit.
-func (t *sharedTx) releaseTaken() error {
-	if !t.hasKeys() || t.releasesLater() {
+// releaseIn makes the next event of each key due, as the last step of t before its commit.
+func (keys *takenKeys) releaseIn(t *effectTx, endedByEffect bool) error {
+	if keys.isEmpty() || keys.needSecondTx(endedByEffect) {
 		return nil
 	}
-	if _, err := t.tx.ExecContext(t.ctx, t.store.SQL(releaseSettingsSQL), t.keys.role, postgres.Milliseconds(t.limits.LockTimeout)); err != nil {
+	if _, err := t.tx.ExecContext(t.ctx, t.store.SQL(releaseSettingsSQL), keys.role, postgres.Milliseconds(t.limits.LockTimeout)); err != nil {
 		return err
 	}
-	return t.store.releaseKeys(t.ctx, t.tx, t.keys, t.keys.noneParked)
+	return keys.release(t.ctx, t.store, t.tx, keys.noneParked)
 }
 
-// releaseTakenAfterwards releases the keys in a second transaction, if releaseTaken has left them. A failure is only logged,
-// because a Subscriber's next sweep releases the keys too.
-func (t *sharedTx) releaseTakenAfterwards() {
-	if !t.hasKeys() || !t.releasesLater() {
+// releaseAfter releases the keys in a second transaction, if releaseIn has left them. A failure is only logged, because a
+// Subscriber's next sweep releases the keys too.
+func (keys *takenKeys) releaseAfter(t *effectTx, endedByEffect bool) {
+	if keys.isEmpty() || !keys.needSecondTx(endedByEffect) {
 		return
 	}
 	t.endTx() // frees the connection first, because the pool may have no other for the second transaction
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
 	const noneParked = false // the first transaction is over, so a key may have a parked event again
-	err := ShortTx.Run(ctx, t.store.db, func(tx *sql.Tx) error { return t.store.releaseKeys(ctx, tx, t.keys, noneParked) })
+	err := ShortTx.Run(ctx, t.store.db, func(tx *sql.Tx) error { return keys.release(ctx, t.store, tx, noneParked) })
 	if err != nil {
 		t.store.logger.Info("Cannot release the next events of a slice's keys; they wait for the next sweep",
-			watermill.LogFields{"consumer": t.keys.consumer, "topic": t.keys.topic, "error": err.Error()})
+			watermill.LogFields{"consumer": keys.consumer, "topic": keys.topic, "error": err.Error()})
 	}
 }
 
-// releaseKeys makes the first follower of each key due, or unblocks a key that has none. noneParked says that no key has a parked
+// release makes the first follower of each key due, or unblocks a key that has none. noneParked says that no key has a parked
 // event, which saves the search for one.
 //
 // It locks the keys in a statement of its own, because only the next statement sees the followers whose transactions the locks have
 // waited for.
-func (s *Store) releaseKeys(ctx context.Context, tx *sql.Tx, keys *takenKeys, noneParked bool) error {
+func (keys *takenKeys) release(ctx context.Context, s *Store, tx *sql.Tx, noneParked bool) error {
 	scanHash := func(hash *[]byte) []any { return []any{hash} }
 	locked, err := postgres.Collect(ctx, tx, scanHash, s.SQL(lockKeysSQL), keys.consumer, keys.topic, keys.hashes)
 	if err != nil || len(locked) == 0 {

@@ -5,6 +5,7 @@ package inbox
 // transaction locks it. An ordinary event runs none of these statements.
 
 import (
+	"context"
 	"database/sql"
 	_ "embed"
 	"errors"
@@ -22,25 +23,18 @@ var (
 	originalReplaceSQL string
 )
 
-// isCorrection reports whether the event is an operator's correction. Such an event never shares a transaction: in a batch, the row of
-// its original says "done" before the original's effect has succeeded.
-func (e *Event) isCorrection() bool {
-	_, ok := header.CorrectionOf(e.Headers)
-	return ok
-}
-
 // replaceOriginals closes the originals of a correction, so that neither a retry, a replay nor a late delivery handles them any more.
 // It returns true if the correction is needless, because an original or another correction of one has taken effect.
-func (t *soleTx) replaceOriginals() (needless bool, err error) {
-	c, _ := header.CorrectionOf(t.event.Headers)
+func (s *Store) replaceOriginals(ctx context.Context, tx *sql.Tx, e *Event) (needless bool, err error) {
+	c, _ := header.CorrectionOf(e.Headers)
 	var between []string
 	for _, original := range c.Originals {
-		needless, err := t.replaceOriginal(original, c.ID, between)
+		needless, err := s.replaceOriginal(ctx, tx, e, original, c.ID, between)
 		switch {
 		case err != nil:
 			return false, err
 		case needless:
-			return true, unapplied.Note(t.ctx, t.tx, t.store.schema, t.event.Consumer, t.event.Headers)
+			return true, unapplied.Note(ctx, tx, s.schema, e.Consumer, e.Headers)
 		}
 		between = append(between, original.EventID)
 	}
@@ -48,21 +42,20 @@ func (t *soleTx) replaceOriginals() (needless bool, err error) {
 }
 
 // replaceOriginal closes one original for the correction with this id. The corrections between the two are known to have had no effect.
-func (t *soleTx) replaceOriginal(o header.Original, id string, between []string) (needless bool, err error) {
-	s, e := t.store, t.event
+func (s *Store) replaceOriginal(ctx context.Context, tx *sql.Tx, e *Event, o header.Original, id string, between []string) (needless bool, err error) {
 	// The original may still be on its way, for example in another partition.
 	if mayArrive := o.Row == o.EventID && o.Topic == e.Delivery.Topic; mayArrive {
-		if _, err := t.tx.ExecContext(t.ctx, s.SQL(originalReserveSQL), e.Consumer, o.EventID, o.Topic, o.PayloadHash); err != nil {
+		if _, err := tx.ExecContext(ctx, s.SQL(originalReserveSQL), e.Consumer, o.EventID, o.Topic, o.PayloadHash); err != nil {
 			return false, err
 		}
 	}
 	blocked := recordKey{consumer: e.Consumer, topic: o.Topic}
-	row := t.tx.QueryRowContext(t.ctx, s.SQL(originalReplaceSQL), e.Consumer, o.Row, o.EventID, o.Topic, o.PayloadHash, id, pq.StringArray(between))
+	row := tx.QueryRowContext(ctx, s.SQL(originalReplaceSQL), e.Consumer, o.Row, o.EventID, o.Topic, o.PayloadHash, id, pq.StringArray(between))
 	switch err := row.Scan(&needless, &blocked.hash); {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil
 	case err != nil, needless:
 		return needless, err
 	}
-	return false, s.release(t.ctx, t.tx, blocked)
+	return false, s.release(ctx, tx, blocked)
 }

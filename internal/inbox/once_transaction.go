@@ -10,32 +10,48 @@ import (
 	"context"
 	"crypto/sha256"
 	"database/sql"
+	_ "embed"
 	"errors"
+	"slices"
 	"time"
-
-	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
+
+//go:embed sql/mark.sql
+var markSQL string
 
 // soleTx is a transaction that handles a single event. sharedTx is its counterpart for a batch.
 type soleTx struct {
 	effectTx
-	event *Event
+	event  *Event
+	stored storedRow // used only if the event has a row already: it was parked, or is a dead letter that was put back on its topic
 
 	began            time.Time // when the attempt began, before the wait for a connection
-	confirmedOpen    bool      // set by probe: after a failed effect, the server confirmed that the session is still in this transaction
 	connectionClosed bool      // set by call: the effect has succeeded, but the driver had closed the connection by then
+}
 
-	// These fields are set only if the event was parked. row is also set for a dead letter that was put back on its topic.
-	worker *replayMark // passes the key's next event to the worker that has delivered this one
-	row    *takenRow   // the result of take.sql, which may also have claimed the key's next event
-	key    recordKey   // the key to release; empty if take.sql has released it
-	role   string      // the session's role before the effect ran; the key is released under this role
-
-	fixedSnapshot bool // the isolation level is above read committed, so the transaction does not see later commits
+// prepareOpening sets up the statement that takes the event, so that a pgx pool can send it together with BEGIN in one round trip.
+//
+// It does nothing with NoPrepare. It also does nothing for a new event that probably has no route, because soleTx.insert uses
+// another statement for that event.
+func (t *soleTx) prepareOpening(budget time.Duration) {
+	insertsSkip := t.event.presumedSkip != nil && !t.event.Replayed
+	if t.store.noPrepare || insertsSkip {
+		return
+	}
+	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
+	t.opening = o
+	if !t.event.Replayed {
+		o.Statement, o.Args = t.store.SQL(markSQL), t.insertArgs(budget)
+		return
+	}
+	// Set the timeouts beforehand: take.sql could wait for a lock before it has set them itself.
+	o.Setup = append(o.Setup,
+		"set local "+postgres.IdleSetting+" = '"+postgres.Milliseconds(t.limits.IdleTimeout)+"'",
+		"set local lock_timeout = '"+postgres.Milliseconds(t.limits.LockTimeout)+"'")
+	t.stored.prepare(&t.effectTx, t.event, o, budget, nil) // nil: only a dead letter needs the hash of its payload
 }
 
 // take writes the event's inbox row, and returns false if the effect must not run. For a new event, it inserts the row. For a
@@ -43,7 +59,7 @@ type soleTx struct {
 func (t *soleTx) take(budget time.Duration) (taken bool, err error) {
 	e := t.event
 	if e.Replayed {
-		return t.takeStored(budget, nil) // nil: only a dead letter needs the hash of its payload
+		return t.stored.take(&t.effectTx, e, budget, nil) // nil: only a dead letter needs the hash of its payload
 	}
 	taken, err = t.insert(budget)
 	if taken || err != nil || !e.Returned.Own {
@@ -51,7 +67,37 @@ func (t *soleTx) take(budget time.Duration) (taken bool, err error) {
 	}
 	// The message is this consumer's own dead letter, put back on its topic. So the row that prevented the insert may still be dead.
 	hash := sha256.Sum256(e.Payload)
-	return t.takeStored(budget, hash[:])
+	return t.stored.take(&t.effectTx, e, budget, hash[:])
+}
+
+// insertArgs returns the parameters of mark.sql, the statement that inserts the row of a new event.
+func (t *soleTx) insertArgs(budget time.Duration) []any {
+	e := t.event
+	hash := sha256.Sum256(e.Payload)
+	identity := []any{e.Consumer, e.ID, e.attempts()}
+	hashes := []any{hash[:], e.WaitHash()} // of the payload, and of the key that must not be blocked
+	limits := []any{postgres.Milliseconds(t.limits.IdleTimeout), postgres.Milliseconds(t.limits.LockTimeout), t.limits.effectLockMS(budget)}
+	return slices.Concat(identity, e.Coordinates(), hashes, limits)
+}
+
+// insert inserts the event's inbox row, or reads the result if the INSERT was already sent with BEGIN. It returns false if the event
+// has a row already or its key is blocked.
+func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
+	var n int64
+	s, o := t.store, t.opening
+	switch {
+	case t.event.presumedSkip != nil: // only the statement for batches can insert a row as a skip
+		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
+		return rows.count == 1, err
+	case o == nil: // Config.NoPrepare
+		n, err = postgres.Affected(t.tx.ExecContext(t.ctx, s.SQL(markSQL), t.insertArgs(budget)...))
+	case o.Sent: // the pool has sent the INSERT with BEGIN, and has left its result in o
+		n, err = o.Rows, o.Failure
+	default: // this pool cannot send a statement together with BEGIN
+		// insertRow is mark.sql as a statement that the database session keeps prepared.
+		n, err = postgres.Affected(s.insertRow.begin(t.ctx, t.tx, s.isolation, o.Args...))
+	}
+	return n == 1, err
 }
 
 // apply runs the effect and commits.
@@ -67,7 +113,7 @@ func (t *soleTx) apply(ctx context.Context, budget time.Duration, effect func(ct
 	stop := t.hurryAfter(ctx, rollsBack)
 	defer stop()
 	if err != nil {
-		err = t.failed(run, err) // rolls back, and decides whether the attempt counts
+		err = t.inquiry().failed(run, err) // rolls back, and decides whether the attempt counts
 	} else {
 		err = t.commit(run)
 	}
@@ -87,7 +133,7 @@ func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx conte
 			const rollsBack = true
 			stop := t.hurryAfter(ctx, rollsBack)
 			defer stop()
-			err = t.failed(run, err)
+			err = t.inquiry().failed(run, err)
 		}
 	}()
 	result = effect(&run.watch, t.tx)
@@ -114,56 +160,27 @@ func (t *soleTx) commit(run *effectRun) error {
 	// The transaction may be over already, because the effect has ended it or its context has ended. Check that first: once
 	// Commit has been called, its error does not tell whether COMMIT was sent.
 	if t.pgxSawNoTx || t.ctx.Err() != nil {
-		return t.endedEarly(run)
+		return t.inquiry().endedEarly(run)
 	}
 	if t.connectionClosed {
-		return t.notSent(run)
+		return t.inquiry().notSent(run)
 	}
-	if !t.fixedSnapshot { // otherwise the key is released after the commit
-		if err := t.store.releaseAs(t.ctx, t.tx, t.role, t.key); err != nil {
-			return t.notReleased(err)
-		}
+	if err := t.stored.releaseIn(&t.effectTx); err != nil {
+		return t.inquiry().notReleased(err)
 	}
 	// Confirmed refuses a success if t.ctx has ended during COMMIT, because a synchronous standby may then lack the transaction.
 	if err := postgres.Confirmed(t.ctx, t.tx.Commit()); err != nil {
 		if failure.OutcomeUnknown(err) {
-			t.handOver(false) // the commit may have succeeded, and with it the claim on the key's next event
+			t.stored.handOver(&t.effectTx, t.event, false) // the commit may have succeeded, and with it the claim on the key's next event
 		}
-		return t.judge(notCommitted(err), commitError(err))
+		return t.inquiry().judge(notCommitted(err), commitError(err))
 	}
-	t.handOver(true) // if take has claimed the key's next event, the same worker gets it
-	if t.fixedSnapshot {
-		t.releaseAfterwards()
+	t.stored.handOver(&t.effectTx, t.event, true) // if take has claimed the key's next event, the same worker gets it
+	if t.stored.releasesLater() {
+		t.stored.releaseAfter(&t.effectTx, t.event)
 	}
 	return nil
 }
 
-// endedEarly returns the result of a successful effect whose transaction was over before the inbox could commit it.
-func (t *soleTx) endedEarly(run *effectRun) error {
-	f, err := t.observe(run, sql.ErrTxDone)
-	f.Step = failure.Finish // the effect has succeeded, and the inbox has sent no COMMIT
-	f.Tx = t.rollBack(failure.Ended)
-	// Of all that the rollback can find, only Escaped matters here: the effect has run the statement COMMIT or ROLLBACK.
-	if f.Tx != failure.Escaped {
-		f.Tx = failure.Ended
-	}
-	return t.judge(f, err)
-}
-
-// releaseAfterwards releases the key in a separate transaction at read committed. A transaction at a stricter level would not see
-// an event that began to wait after its snapshot. If the process ends first, the key stays blocked until a Subscriber's sweep finds
-// it.
-func (t *soleTx) releaseAfterwards() {
-	if t.key.hash == nil { // the event has blocked no key, or take.sql has released it
-		return
-	}
-	t.endTx() // frees the connection first, because the pool may have no other for the second transaction
-	if _, err := t.store.sweepKey(t.ctx, t.key); err != nil {
-		t.store.logger.Info("Cannot release the next event of a key; it waits for the next sweep",
-			t.event.logFields().Add(watermill.LogFields{"error": err.Error()}))
-	}
-}
-
-func (e *Event) logFields() watermill.LogFields {
-	return logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers).Fields()
-}
+// inquiry begins the search for the cause of a failure.
+func (t *soleTx) inquiry() *inquiry { return &inquiry{soleTx: t} }

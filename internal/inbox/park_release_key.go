@@ -19,8 +19,6 @@ import (
 var (
 	//go:embed sql/release.sql
 	releaseSQL string
-	//go:embed sql/stranded.sql
-	strandedSQL string
 	//go:embed sql/restore_key.sql
 	restoreKeySQL string
 )
@@ -28,11 +26,6 @@ var (
 // lockKeySQL locks the row of a key, so no event of the key can be parked until this transaction ends. It waits for parking that has
 // begun. {{by_index}} makes the planner use indexes for the rest of the transaction, which releaseSQL needs.
 const lockKeySQL = `select {{by_index}} from {{schema}}.inbox_key where consumer = $1::text and topic = $2::text and key_hash = $3::bytea for update`
-
-const roleSQL = "select set_config('role', $1::text, true)"
-
-// maxStranded limits how many keys one sweep releases.
-const maxStranded = 1000
 
 // recordKey identifies events that must stay in order. A nil hash means that the event needs no order.
 type recordKey struct {
@@ -61,18 +54,6 @@ func (s *Store) releaseFollower(ctx context.Context, tx *sql.Tx, key recordKey) 
 	return err
 }
 
-// releaseAs runs releaseFollower after an effect. It first restores the session's role, because the effect may have run SET LOCAL
-// ROLE, and so lost the rights on the inbox.
-func (s *Store) releaseAs(ctx context.Context, tx *sql.Tx, role string, key recordKey) error {
-	if key.hash == nil {
-		return nil
-	}
-	if _, err := tx.ExecContext(ctx, roleSQL, role); err != nil {
-		return err
-	}
-	return s.releaseFollower(ctx, tx, key)
-}
-
 // releaseNext releases the key, and reports whether that has changed anything. noneParked means that the caller knows that the key
 // has no parked event.
 func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, noneParked bool) (changed bool, err error) {
@@ -88,34 +69,6 @@ func (s *Store) releaseNext(ctx context.Context, tx *sql.Tx, key recordKey, none
 	var released, deleted bool // a blocked event has become due; the key's row is gone
 	err = tx.QueryRowContext(ctx, s.SQL(releaseSQL), key.consumer, key.topic, key.hash, noneParked).Scan(&released, &deleted)
 	return released || deleted, err
-}
-
-// sweep releases the stranded keys of a consumer's topic, and returns their number.
-func (s *Store) sweep(ctx context.Context, consumer, topic string) (stranded int, err error) {
-	keys, err := s.stranded(ctx, consumer, topic)
-	if err != nil {
-		return 0, infrastructure("sweep", err)
-	}
-	for _, key := range keys {
-		changed, err := s.sweepKey(ctx, key)
-		if err != nil {
-			return stranded, infrastructure("sweep", err)
-		}
-		if changed {
-			stranded++
-		}
-	}
-	return stranded, nil
-}
-
-// stranded returns up to maxStranded keys that are blocked although they have no parked event.
-func (s *Store) stranded(ctx context.Context, consumer, topic string) ([]recordKey, error) {
-	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
-	defer cancel()
-	return postgres.Collect(ctx, s.db, func(key *recordKey) []any {
-		key.consumer, key.topic = consumer, topic
-		return []any{&key.hash}
-	}, s.SQL(strandedSQL), consumer, topic, maxStranded)
 }
 
 // sweepKey releases one key in a transaction of its own. A stranded key may have lost its row, which releaseNext needs for its

@@ -21,22 +21,13 @@ import (
 // ErrClosed means that the subscriber was closed.
 var ErrClosed = sentinel.New(sentinel.Closed, "subscriber is closed")
 
-// Subscriber emits one consumer's parked and replayed events when they are due. Each message has the original event_id, payload
-// and headers. Its context has the original delivery (event.DeliveryFromContext). Run the messages through the consumer's own
-// middleware and handler:
-//
-//	router.AddConsumerHandler("order-projection.replay", "orders", replays, handler)
-//
-// An ack alone does not finish an event: middleware.Dedup or middleware.DeadLetter must change its row. Without them, the event
-// is emitted again each time its claim expires. After a nack, the event returns after a pause that doubles up to one minute.
-// Other events continue meanwhile.
-//
-// The Subscriber claims each event that it emits, so only one replica attempts the event each time it is due. If a claim expires
-// while the handler runs, another replica can take the event, which still takes effect only once.
+// Subscriber emits one consumer's parked and replayed events when they are due. It claims each event that it emits, so only one
+// replica attempts the event at a time. An ack alone does not finish an event: a call of the Store must change its row.
 type Subscriber struct {
 	store  *Store
 	config SubscriberConfig
 	logger watermill.LoggerAdapter
+	outage sharedOutage
 
 	mu      sync.Mutex
 	closed  bool
@@ -74,18 +65,10 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	// Millrace's router passes the consumer's details in ctx. Under any other router, they are all zero.
 	consumer := transport.ConsumerOf(ctx, s)
-	sub := &parkedSubscription{
-		store: s.store, config: s.config, logger: s.logger, topic: topic,
-		process: consumer.Process, workers: consumer.Workers,
-		messages: make(chan *message.Message), answers: make(chan answer),
-		delays: delays{}, interval: s.config.PollInterval,
-		floor:    noFloor, // the first claim looks at all due events, however old
-		standIn:  standIn{permit: consumer.TopicPermit},
-		decoding: decoding{decoder: consumer.Decoder, waiting: consumer.Undecoded, noTransaction: consumer.NoTransaction},
-		slicer:   slicer{taker: consumer.Taker, sliceEnds: make(chan sliceEnd), keyDepth: transport.MaxSliceEvents},
-	}
+	set := &setup{store: s.store, config: s.config, logger: s.logger, topic: topic, process: consumer.Process, permit: consumer.TopicPermit}
+	sub := newParkedSubscription(set, consumer, &s.outage)
 	s.running.Go(func() {
-		defer close(sub.messages)
+		defer close(sub.messages())
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		// The subscription watches only ctx, so this goroutine turns Close into the end of ctx.
@@ -98,7 +81,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		})
 		sub.run(ctx)
 	})
-	return sub.messages, nil
+	return sub.messages(), nil
 }
 
 // Close ends all subscriptions and waits for them. Running handlers have CloseTimeout to finish before their contexts are cancelled.
@@ -131,9 +114,6 @@ type Replayed struct {
 	Again bool
 }
 
-// replayedKey is the context key of a message's replayMark, which has its Replayed and the link to the worker that emitted it.
-type replayedKey struct{}
-
 // ReplayedFromContext returns the mark of a message that a Subscriber emitted. Only a Subscriber can set the mark.
 func ReplayedFromContext(ctx context.Context) (Replayed, bool) {
 	if mark, ok := ctx.Value(replayedKey{}).(*replayMark); ok {
@@ -142,39 +122,17 @@ func ReplayedFromContext(ctx context.Context) (Replayed, bool) {
 	return Replayed{}, false
 }
 
-// SubscriberConfig configures a Subscriber.
+// SubscriberConfig configures a Subscriber. The public package's SubscriberConfig explains the fields.
 type SubscriberConfig struct {
-	// Schema is the schema of the tables. The default is DefaultSchema.
-	Schema string
-	// Consumer names the consumer whose events are emitted. It is required.
-	Consumer string
-	// PollInterval is the time between two queries of an idle Subscriber, and so the longest wait of a due or replayed event. The
-	// default is 1 s. After an ack, the Subscriber looks for the key's next event at once. Idle Subscribers with the same sql.DB,
-	// schema and interval share one query.
-	PollInterval time.Duration
-	// Parallelism is how many events are handled at the same time. The default is 4. These events have different record keys, unless
-	// they were parked with the policy Skip.
-	Parallelism int
-	// ClaimTime is how long other replicas leave an emitted event alone. The default is 150 s: four attempts of 30 s and a margin.
-	// Keep it above the time your middleware chain needs for one message, or another claim can take the event and waste that work.
-	//
-	// The events of a killed or frozen process wait this long. An event that was claimed together with the previous event of its key
-	// waits longer, by the time limit of one attempt. The consumers of packages router and pipeline send heartbeats, so their claims
-	// also end about 10 s after their process.
-	ClaimTime time.Duration
-	// SweepInterval is how often the Subscriber releases blocked events whose key has no parked event. It also does so at its start. A
-	// manual change of the inbox can leave a key in that state. At an isolation level above read committed, a crash can too. The
-	// default is 1 min.
-	SweepInterval time.Duration
-	// BatchBytes limits the payload bytes that one query fetches. The first event is fetched even if it is larger. The default is 4
-	// MiB.
-	BatchBytes int
-	// CloseTimeout is how long an ending subscription waits for running handlers. The default is 30 s. Then their contexts are
-	// cancelled and their events stay parked. An event that is nacked within one more second is due for other replicas at once.
-	CloseTimeout time.Duration
-	// OnUnreadable is called each time parked events cannot be read. The pause between reads then grows, up to 8 s. The function
-	// must not block.
-	OnUnreadable func(err error)
+	Schema        string
+	Consumer      string
+	PollInterval  time.Duration   // the time between two queries of an idle subscription
+	Parallelism   int             // the workers of each subscription
+	ClaimTime     time.Duration   // how long other replicas leave an emitted event alone
+	SweepInterval time.Duration   // the time between two searches for stranded keys
+	BatchBytes    int             // the most payload bytes of one claim
+	CloseTimeout  time.Duration   // how long a shutdown waits for running handlers
+	OnUnreadable  func(err error) // called after each failed claim; may be nil
 }
 
 func (c *SubscriberConfig) setDefaults() {

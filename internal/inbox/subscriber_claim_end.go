@@ -34,45 +34,73 @@ func (s *Store) setClaimEnd(ctx context.Context, consumer string, c claimEnd) er
 	return err
 }
 
-// endClaim ends a claim after c.delay. If the statement fails, each later poll tries again. Otherwise a short outage would stop the
+// claimEnder ends the claims of one subscription, and remembers those that an outage has kept from ending.
+type claimEnder struct {
+	*setup
+	pending []claimEnd
+	delays  delays // the pauses of nacked events
+}
+
+// afterTurn ends the claims that a worker has left with its last answer. A nacked event is due again after a pause. During a
+// shutdown it gets no pause, so another replica can take it at once.
+func (s *claimEnder) afterTurn(a answer) {
+	if f := a.follower; f != nil { // the key's next event was claimed for this worker, but not emitted
+		s.end(claimEnd{id: f.EventID, number: f.Claim, logged: logkeys.Consumed(s.config.Consumer, s.topic, f.EventID, nil)})
+	}
+	if !a.nacked {
+		delete(s.delays, a.id)
+		return
+	}
+	var delay time.Duration
+	if !s.life.stopping() {
+		doubled := s.delays.extend(a.id, s.config.PollInterval, time.Now())
+		delay = max(doubled, a.wait) // a decoder may have asked for a longer wait
+	}
+	s.end(claimEnd{id: a.id, number: a.claim, delay: delay, logged: a.logged})
+}
+
+// end ends a claim after c.delay. If the statement fails, each later poll tries again. Otherwise a short outage would stop the
 // event's key for the whole ClaimTime.
-func (s *parkedSubscription) endClaim(c claimEnd) {
-	if err := s.store.setClaimEnd(s.statements, s.config.Consumer, c); err != nil {
+func (s *claimEnder) end(c claimEnd) {
+	if err := s.store.setClaimEnd(s.life.statements, s.config.Consumer, c); err != nil {
 		s.logger.With(c.logged.Fields()).Info("Cannot release a parked event; trying again", watermill.LogFields{"error": err.Error()})
-		s.claimsToEnd = append(s.claimsToEnd, c)
+		s.endLater(c)
 	}
 }
 
-// retryClaimEnds tries again to end the claims in claimsToEnd, whose first statement has failed. It stops at the first failure.
+// endLater leaves a claim to retry.
+func (s *claimEnder) endLater(c claimEnd) { s.pending = append(s.pending, c) }
+
+// retry tries again to end the pending claims, whose first statement has failed. It stops at the first failure.
 //
 // That claim's row may still be locked by a lost connection. So the wait is limited to a second, and the failed claim goes to the
 // end of the list, where it delays no other.
-func (s *parkedSubscription) retryClaimEnds(ctx context.Context) error {
-	if len(s.claimsToEnd) == 0 {
+func (s *claimEnder) retry(ctx context.Context) error {
+	if len(s.pending) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	for len(s.claimsToEnd) > 0 {
-		c := s.claimsToEnd[0]
-		s.claimsToEnd = s.claimsToEnd[1:]
+	for len(s.pending) > 0 {
+		c := s.pending[0]
+		s.pending = s.pending[1:]
 		if err := s.store.setClaimEnd(ctx, s.config.Consumer, c); err != nil {
-			s.claimsToEnd = append(s.claimsToEnd, c)
+			s.pending = append(s.pending, c)
 			return err
 		}
 	}
 	return nil
 }
 
-// endLastClaims ends the remaining claims at a shutdown, so that other replicas can continue at once. It keeps trying for a while,
+// endLast ends the remaining claims at a shutdown, so that other replicas can continue at once. It keeps trying for a while,
 // because the database may only be restarting.
-func (s *parkedSubscription) endLastClaims() {
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+func (s *claimEnder) endLast() {
+	ctx, cancel := s.life.forStatement()
 	defer cancel()
-	// Every error is worth another try, until ctx ends. Its parent s.statements outlives the shutdown for this purpose.
-	err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retryClaimEnds(ctx) })
+	// Every error is worth another try, until ctx ends.
+	err := backoff.Retry(ctx, func() (again bool, err error) { return true, s.retry(ctx) })
 	if err != nil {
-		for _, c := range s.claimsToEnd {
+		for _, c := range s.pending {
 			s.logger.With(c.logged.Fields()).Info(claimStays, watermill.LogFields{"error": err.Error()})
 		}
 	}

@@ -8,7 +8,6 @@ package inbox
 // claim delivers that.
 
 import (
-	"context"
 	"crypto/sha256"
 	"database/sql"
 	_ "embed"
@@ -39,6 +38,7 @@ var decodedUnstored = outage.Lines{
 
 // decoding is the part of a subscription that decodes replayed raw records.
 type decoding struct {
+	*setup
 	decoder       transport.Decoder   // decodes a record as the topic's subscriber does; may be nil
 	waiting       transport.Undecoded // shows operators the records whose decoder asks to wait; set if decoder is
 	noTransaction bool                // the consumer has NoTransaction
@@ -52,7 +52,7 @@ type decoding struct {
 //
 // answered is false if the caller must emit the message: the row is not raw, or the record is still undecodable. In the second
 // case, the consumer makes it a dead letter again.
-func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) {
+func (s *decoding) decodeAgain(raw claimed) (a answer, answered bool) {
 	d, _ := event.DeliveryFromContext(raw.msg.Context())
 	isRaw := d.Undecodable != nil
 	canDecode := s.decoder != nil && d.Offset != transport.Nowhere
@@ -83,7 +83,7 @@ func (s *parkedSubscription) decodeAgain(raw claimed) (a answer, answered bool) 
 //   - Usually the event gets a parked row under its own id, and the raw row is finished.
 //   - If the event has a row already, because its record was delivered again meanwhile, only the raw row is finished.
 //   - If the event's id is invalid, belongs to another event, or is the raw row's id, the raw row gets the decoded content.
-func (s *parkedSubscription) storeDecoded(raw claimed, d event.Delivery, msg *message.Message) error {
+func (s *decoding) storeDecoded(raw claimed, d event.Delivery, msg *message.Message) error {
 	header.Unpack(msg) // restores metadata that the producer has packed into one header
 	msg.Metadata[event.UUIDKey] = msg.UUID
 	e := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata}
@@ -100,7 +100,7 @@ func (s *parkedSubscription) storeDecoded(raw claimed, d event.Delivery, msg *me
 	// event's only if it has the same partition and offset.
 	sameRecordOnly := s.noTransaction && header.MayShareID(e.ID, e.Headers)
 	hash, payload := sha256.Sum256(msg.Payload), postgres.Nullable(msg.Payload)
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	ctx, cancel := s.life.forStatement()
 	defer cancel()
 	// writeRows returns sql.ErrNoRows if the raw row is no longer parked under this claim.
 	writeRows := func(tx *sql.Tx, e Event) error {

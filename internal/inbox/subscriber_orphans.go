@@ -42,12 +42,12 @@ const (
 
 // sendHeartbeats sends a heartbeat every busyHeartbeat while the subscription is working on events, until stop is called. It
 // continues during a shutdown, because running handlers keep their claims.
-func (s *parkedSubscription) sendHeartbeats() (stop func()) {
-	ctx, cancel := context.WithCancel(s.statements)
+func sendHeartbeats(s *setup, inProgress *working) (stop func()) {
+	ctx, cancel := context.WithCancel(s.life.statements)
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for s.process != nil && backoff.Sleep(ctx, busyHeartbeat/2) == nil {
-			hasClaims := len(s.working.list()) > 0
+			hasClaims := len(inProgress.list()) > 0
 			if !hasClaims {
 				continue
 			}
@@ -67,6 +67,8 @@ func (s *parkedSubscription) sendHeartbeats() (stop func()) {
 // orphanSearch decides when a subscription searches for orphans. A search reads all parked events that are not due, so it runs only
 // for a reason: another process has fallen silent, or an earlier search has left orphans.
 type orphanSearch struct {
+	*setup
+
 	polled    time.Time // when the database last answered a poll
 	silence   time.Time // the latest heartbeat of any silent process, according to that poll
 	wanted    bool      // there is a reason to search
@@ -93,23 +95,22 @@ func (o *orphanSearch) shouldSearch(silence time.Time, interval time.Duration) b
 
 // findFirstOrphans checks at the subscription's start whether there are orphans, and plans a search if so. Polls cannot reveal them
 // all, because the row of a process that died long ago may be gone from inbox_process.
-func (s *parkedSubscription) findFirstOrphans(ctx context.Context) {
+func (o *orphanSearch) findFirstOrphans(ctx context.Context) {
 	const endClaims = false // an outage may just have ended, so living processes may still look silent
-	found, err := s.searchOrphans(ctx, endClaims)
+	found, err := o.searchOrphans(ctx, endClaims)
 	now := time.Now()
-	s.orphans = orphanSearch{polled: now, notBefore: now.Add(reportTime), wanted: len(found) > 0 || err != nil}
+	o.polled, o.notBefore, o.wanted = now, now.Add(reportTime), len(found) > 0 || err != nil
 }
 
 // endOrphans searches for orphans and ends them. It reports whether it has made an event due.
-func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
+func (o *orphanSearch) endOrphans(ctx context.Context) bool {
 	const endClaims = true
-	found, err := s.searchOrphans(ctx, endClaims)
-	o := &s.orphans
+	found, err := o.searchOrphans(ctx, endClaims)
 	ended := 0
 	if err == nil {
 		o.locked = nil // the loop below lists the rows that are locked now
 	} else if ctx.Err() == nil {
-		s.logger.Info("Cannot search for the claims of silent processes; trying again", watermill.LogFields{"topic": s.topic, "error": err.Error()})
+		o.logger.Info("Cannot search for the claims of silent processes; trying again", watermill.LogFields{"topic": o.topic, "error": err.Error()})
 	}
 	for _, claim := range found {
 		switch {
@@ -125,7 +126,7 @@ func (s *parkedSubscription) endOrphans(ctx context.Context) bool {
 		o.notBefore = time.Now().Add(searchPause)
 	}
 	if ended > 0 {
-		s.logger.Info("Parked events are released, because their process sends no heartbeat", watermill.LogFields{"topic": s.topic, "events": ended})
+		o.logger.Info("Parked events are released, because their process sends no heartbeat", watermill.LogFields{"topic": o.topic, "events": ended})
 	}
 	return ended > 0
 }
@@ -139,19 +140,19 @@ type orphan struct {
 
 // searchOrphans returns the claims of silent processes. With end, it also ends them, unless their rows are locked now or were
 // locked at the previous search. A process that has not declared itself in inbox_process does not search.
-func (s *parkedSubscription) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
-	if s.process == nil {
+func (o *orphanSearch) searchOrphans(ctx context.Context, end bool) (found []orphan, err error) {
+	if o.process == nil {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	_, declared, err := s.process.Declared(ctx, s.config.Consumer, s.topic)
+	_, declared, err := o.process.Declared(ctx, o.config.Consumer, o.topic)
 	if !declared {
 		return nil, err
 	}
-	err = ShortTx.Run(ctx, s.store.db, func(tx *sql.Tx) (err error) {
-		found, err = postgres.Collect(ctx, tx, func(o *orphan) []any { return []any{&o.id, &o.locked, &o.ended} }, s.store.SQL(orphansSQL),
-			s.config.Consumer, s.topic, s.process.ID(), roster.Silence.Milliseconds(), end, pq.Array(s.orphans.locked))
+	err = ShortTx.Run(ctx, o.store.db, func(tx *sql.Tx) (err error) {
+		found, err = postgres.Collect(ctx, tx, func(r *orphan) []any { return []any{&r.id, &r.locked, &r.ended} }, o.store.SQL(orphansSQL),
+			o.config.Consumer, o.topic, o.process.ID(), roster.Silence.Milliseconds(), end, pq.Array(o.locked))
 		return err
 	})
 	if err != nil {

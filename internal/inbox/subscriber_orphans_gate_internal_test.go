@@ -19,7 +19,7 @@ func TestAProcessWithAClaimSendsHeartbeatsDuringItsShutdown(t *testing.T) {
 	ctx, shutDown := context.WithCancel(t.Context())
 	defer shutDown()
 	start(ctx, t, s)
-	defer testkit.Receive(t, s.messages).Ack()
+	defer testkit.Receive(t, s.messages()).Ack()
 	shutDown()
 	since := testkit.Scan[time.Time](t, db, "select millrace.clock()")
 	require.Eventually(t, func() bool {

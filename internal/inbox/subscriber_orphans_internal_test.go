@@ -39,19 +39,19 @@ func TestASearchLeavesItsOwnClaimsAndARowThatWasJustLocked(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.inbox_process set seen_at = seen_at - interval '1 hour'")
 	parkClaimed(t, db, "own", "locked", "orphan")
 	alter(t, db, "own", "claimed_by = $1", s.process.ID())
-	s.findFirstOrphans(t.Context())
+	s.orphans.findFirstOrphans(t.Context())
 	require.Empty(t, dueIDs(t, db))
 	require.True(t, s.orphans.wanted)
 
 	attempt := testkit.Begin(t, db)
 	testkit.Exec(t, attempt, "select from millrace.inbox where event_id = 'locked' for update")
-	require.True(t, s.endOrphans(t.Context()))
+	require.True(t, s.orphans.endOrphans(t.Context()))
 	require.NoError(t, attempt.Rollback())
-	require.False(t, s.endOrphans(t.Context()))
+	require.False(t, s.orphans.endOrphans(t.Context()))
 	require.Equal(t, []string{"orphan"}, dueIDs(t, db))
 	require.True(t, s.orphans.wanted)
 
-	require.True(t, s.endOrphans(t.Context()))
+	require.True(t, s.orphans.endOrphans(t.Context()))
 	require.Equal(t, []string{"locked", "orphan"}, dueIDs(t, db))
 	require.False(t, s.orphans.wanted)
 }
@@ -90,7 +90,7 @@ func TestASearchEndsOnlyTheOpenClaimsOfSilentProcesses(t *testing.T) {
 	alter(t, db, "other topic", "topic = 'refunds'")
 	alter(t, db, "other consumer", "consumer = 'books', event_id = 'silent'")
 
-	require.True(t, s.endOrphans(t.Context()))
+	require.True(t, s.orphans.endOrphans(t.Context()))
 	require.Equal(t, []string{"left the consumer", "left the topic", "silent"},
 		testkit.Column[string](t, db, "select event_id from millrace.inbox where due_at = millrace.clock() order by 1"))
 }
@@ -105,7 +105,7 @@ func TestASearchLeavesAClaimThatChangesWhileItRuns(t *testing.T) {
 	attempt := testkit.Begin(t, db)
 	testkit.Exec(t, attempt, "select pg_advisory_xact_lock(1); update millrace.inbox set due_at = now() + interval '1 hour'")
 	ended := make(chan bool, 1)
-	go func() { ended <- s.endOrphans(t.Context()) }()
+	go func() { ended <- s.orphans.endOrphans(t.Context()) }()
 	testkit.AwaitLocks(t, db, 1)
 	require.NoError(t, attempt.Commit())
 	require.False(t, testkit.Receive(t, ended))
@@ -118,23 +118,23 @@ func TestAnUndeclaredProcessEndsNoClaim(t *testing.T) {
 	parkClaimed(t, db, "orphan")
 	for _, process := range []*roster.Process{nil, roster.NewProcess(db, postgres.DefaultSchema, s.logger)} {
 		s.process = process
-		require.False(t, s.endOrphans(t.Context()))
+		require.False(t, s.orphans.endOrphans(t.Context()))
 	}
 }
 
 func TestAFailedSearchIsRepeatedAfterAPause(t *testing.T) {
 	t.Parallel()
 	s, db := newSubscription(t)
-	withoutInbox(t, db, func() { s.findFirstOrphans(t.Context()) })
+	withoutInbox(t, db, func() { s.orphans.findFirstOrphans(t.Context()) })
 	require.True(t, s.orphans.wanted)
 
 	parkClaimed(t, db, "locked", "orphan")
-	s.orphans = orphanSearch{locked: []string{"locked"}}
+	s.orphans = orphanSearch{setup: s.setup, locked: []string{"locked"}}
 	began := time.Now()
-	withoutInbox(t, db, func() { require.False(t, s.endOrphans(t.Context())) })
+	withoutInbox(t, db, func() { require.False(t, s.orphans.endOrphans(t.Context())) })
 	require.True(t, s.orphans.wanted)
 	require.GreaterOrEqual(t, s.orphans.notBefore.Sub(began), searchPause)
-	require.True(t, s.endOrphans(t.Context()))
+	require.True(t, s.orphans.endOrphans(t.Context()))
 	require.Equal(t, []string{"orphan"}, dueIDs(t, db), "the row that was locked still gets its time")
 }
 
@@ -164,7 +164,7 @@ func TestASubscriptionPlansASearchForTheOrphansThatItFindsAtItsStart(t *testing.
 	defer shutDown()
 	began := time.Now()
 	ended := start(ctx, t, s)
-	testkit.Receive(t, s.messages).Ack()
+	testkit.Receive(t, s.messages()).Ack()
 	shutDown()
 	testkit.Await(t, ended, time.Minute, "the subscription does not end")
 	require.True(t, s.orphans.wanted)
@@ -177,16 +177,17 @@ func TestOnlyAProcessWithAClaimKeepsTryingExtraHeartbeats(t *testing.T) {
 	require.NoError(t, db.Close()) // so each try fails, and is logged
 	synctest.Test(t, func(t *testing.T) {
 		log := watermill.NewCaptureLogger()
-		s := &parkedSubscription{statements: t.Context(), logger: log, process: roster.NewProcess(db, postgres.DefaultSchema, log)}
+		s := &setup{life: lifetime{statements: t.Context()}, logger: log, process: roster.NewProcess(db, postgres.DefaultSchema, log)}
 		s.process.Add(roster.Entry{Consumer: "mail", Topic: "orders"})
-		defer s.sendHeartbeats()()
+		var inProgress working
+		defer sendHeartbeats(s, &inProgress)()
 		tries := func() int {
 			<-time.After(roster.Silence)
 			synctest.Wait()
 			return len(log.Captured()[watermill.DebugLogLevel])
 		}
 		require.Zero(t, tries())
-		s.working.add("slow")
+		inProgress.add("slow")
 		require.Greater(t, tries(), 3)
 	})
 }

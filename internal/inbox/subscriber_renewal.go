@@ -50,6 +50,3 @@ func (s *Store) keepClaim(ctx context.Context, e *Event, budget time.Duration) (
 		}
 	}
 }
-
-// age returns the time since the claim was made, or since the last try to renew it.
-func (m *replayMark) age() time.Duration { return time.Since(*m.renewed.Load()) }

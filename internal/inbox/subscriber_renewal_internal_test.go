@@ -16,7 +16,7 @@ import (
 func agedClaim(t *testing.T, s *parkedSubscription, id string, minutes int) claimed {
 	t.Helper()
 	parkDue(t, s.store.db, id)
-	due, err := s.claim(t.Context(), 1)
+	due, err := s.claimer.claim(1, noFloor, false)
 	require.NoError(t, err)
 	require.Len(t, due.events, 1)
 	alter(t, s.store.db, id, "due_at = due_at - $1::int * interval '1 minute'", minutes)

@@ -62,14 +62,20 @@ type hint struct {
 	silence sql.NullTime // the latest heartbeat of a silent process; it changes when another process falls silent
 }
 
-// watch adds a source to the schema's poller, until forget is called. p has the state that all Stores on one sql.DB share.
-func (p *pool) watch(schema string, s source) *poller {
+// pollers has the pollers of one sql.DB.
+type pollers struct {
+	mu       sync.Mutex
+	bySchema map[string]*poller
+}
+
+// watch adds a source to the schema's poller, until forget is called.
+func (p *pollers) watch(schema string, s source) *poller {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	shared := p.pollers[schema]
+	shared := p.bySchema[schema]
 	if shared == nil {
 		shared = &poller{epoch: time.Now()}
-		p.pollers[schema] = shared
+		p.bySchema[schema] = shared
 	}
 	shared.mu.Lock()
 	defer shared.mu.Unlock()

@@ -17,7 +17,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/transport"
 )
 
 //go:embed sql/unattended.sql
@@ -33,7 +32,8 @@ const (
 
 // standIn is what a subscription knows of the parked events of a topic that its process does not read.
 type standIn struct {
-	permit *transport.TopicPermit // may be nil
+	*setup
+	health *readHealth
 
 	looked    time.Time // when the subscription last looked at the parked events
 	firstDue  time.Time // the earliest due_at at that look
@@ -42,14 +42,14 @@ type standIn struct {
 
 // mayClaim reports whether this process may claim the topic's parked events now. If it is not the topic's reader, mayClaim also
 // decides whether it begins or stops to stand in.
-func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
+func (s *standIn) mayClaim(ctx context.Context) bool {
 	state := s.permit.State()
 	if !state.Away { // this process is the reader, or the topic has no permit
 		return true
 	}
 	lookedRecently := time.Since(s.looked) < lookPolls*s.config.PollInterval
-	// s.failing means that the last look or claim has failed. Only another look can then notice the end of the outage.
-	if lookedRecently && !s.failing {
+	// s.health.failing means that the last look or claim has failed. Only another look can then notice the end of the outage.
+	if lookedRecently && !s.health.failing {
 		return state.StandsIn
 	}
 	s.looked = time.Now()
@@ -57,7 +57,7 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	s.noteOutage(err)
+	s.health.note(err)
 	unattended := err == nil && !attended
 	sameEventWaits := unattended && first.Valid && first.Time.Equal(s.firstDue)
 	if sameEventWaits {
@@ -78,7 +78,7 @@ func (s *parkedSubscription) mayClaim(ctx context.Context) bool {
 
 // lookAtParked returns the earliest due_at of the events that can be claimed now. attended says whether another process has a claim
 // on one of the topic's events.
-func (s *parkedSubscription) lookAtParked(ctx context.Context) (first sql.NullTime, attended bool, err error) {
+func (s *standIn) lookAtParked(ctx context.Context) (first sql.NullTime, attended bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
 	err = s.store.inClaimTx(ctx, func(tx *sql.Tx, _ time.Time) error {

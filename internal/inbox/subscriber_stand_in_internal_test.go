@@ -17,8 +17,8 @@ func newBystander(t *testing.T) (s *parkedSubscription, db *sql.DB, look func() 
 	s, db = newSubscription(t)
 	s.permit = transport.NewTopicPermit()
 	return s, db, func() bool {
-		s.looked = time.Time{}
-		return s.mayClaim(t.Context())
+		s.standIn.looked = time.Time{}
+		return s.standIn.mayClaim(t.Context())
 	}
 }
 
@@ -32,10 +32,10 @@ func TestAProcessStandsInForParkedEventsThatStandStill(t *testing.T) {
 	alter(t, db, "other topic", "topic = 'refunds'")
 	for range standInLooks {
 		require.False(t, look())
-		require.False(t, s.mayClaim(t.Context()), "a poll is no look")
+		require.False(t, s.standIn.mayClaim(t.Context()), "a poll is no look")
 	}
 	require.True(t, look())
-	require.True(t, s.mayClaim(t.Context()), "between two looks")
+	require.True(t, s.standIn.mayClaim(t.Context()), "between two looks")
 	alter(t, db, "due", "due_at = now()")
 	require.True(t, look(), "its own progress does not stop it")
 }
@@ -61,7 +61,7 @@ func TestAStandInStepsBack(t *testing.T) {
 	t.Parallel()
 	s, db, look := newBystander(t)
 	s.permit.StandIn(true)
-	s.fill(t.Context(), t.Context(), func() {})
+	s.fill(t.Context())
 	require.False(t, look(), "it has caught up")
 
 	s.permit.StandIn(true)
@@ -82,5 +82,5 @@ func TestANewReaderClaimsWithoutWaitingForAPoll(t *testing.T) {
 	require.Eventually(t, func() bool { return !s.permit.State().StandsIn }, time.Minute, 5*time.Millisecond)
 	require.Equal(t, []string{"due"}, dueIDs(t, db))
 	s.permit.Enter()
-	testkit.Receive(t, s.messages).Ack()
+	testkit.Receive(t, s.messages()).Ack()
 }

@@ -5,9 +5,7 @@ package inbox
 // round trips than an event from the topic. The events that a worker delivers in this way are one turn.
 
 import (
-	"context"
 	"database/sql"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -22,91 +20,59 @@ const (
 	turnEvents = 16
 )
 
-// replayMark is in the context of each message that a Subscriber emits. It connects the worker that has emitted the message with
-// the event's transaction, which runs somewhere below the router.
-type replayMark struct {
-	Replayed
+// turns runs the turns of one subscription, each on a goroutine of its own.
+type turns struct {
+	*setup
+	emitter     emitter
+	working     *working // the subscription's claims leave these events out
+	takesSlices bool     // the consumer's handler takes several events in one call
 
-	// keepClaim uses these fields to renew the event's claim.
-	claimLength time.Duration
-	renewed     atomic.Pointer[time.Time] // when the claim was made or last renewed
-
-	// The worker sets these fields for the transaction.
-	followerClaim time.Duration // for how long to claim the follower; with 0, the transaction only makes it due
-	turnBegan     sql.NullTime  // when the turn's first event was claimed, by the database's clock; null for that event
-
-	// Through these fields, the transaction hands the follower to the worker.
-	mu        sync.Mutex
-	answered  bool        // the worker has stopped waiting, and takes no follower any more
-	follower  *claimedRow // nil unless the transaction has claimed one
-	committed bool        // the transaction has certainly committed, and with it the follower's claim
+	answers chan answer // each turn sends its last answer to the subscription's loop
+	crowded atomic.Bool // the loop sets it while more events may be due than there are workers
 }
 
-// markOf returns the mark of an event's message, or nil if ctx does not come from that message. A handler can pass its own context
-// to the inbox for another event, so the mark must name the same event and claim.
-func markOf(ctx context.Context, e Event) *replayMark {
-	m, ok := ctx.Value(replayedKey{}).(*replayMark)
-	if !ok {
-		return nil
-	}
-	sameEvent := m.Consumer == e.Consumer && m.EventID == e.ID
-	if !sameEvent || m.Claim != e.Claim {
-		return nil
-	}
-	return m
+// start starts the turn that begins with an event. claimedAt is when it was claimed, by the database's clock.
+func (s *turns) start(first claimed, claimedAt time.Time) {
+	s.working.add(first.id)
+	go func() {
+		a := s.run(first, claimedAt)
+		a.since = claimedAt
+		s.answers <- a
+	}()
 }
 
-// handOver gives a follower to the worker. It returns false if the worker has stopped waiting. The caller must then end the claim.
-func (m *replayMark) handOver(follower *claimedRow, committed bool) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.follower, m.committed = follower, committed
-	return !m.answered
-}
-
-// end notes that the worker has stopped waiting for the message. It returns the follower that was handed over until then, or nil.
-func (m *replayMark) end() (follower *claimedRow, committed bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.answered = true
-	return m.follower, m.committed
-}
-
-// runTurn emits an event and then its followers, and returns the answer to the last message. claimedAt is when the first event was
-// claimed, by the database's clock.
-//
-// ctx ends at a shutdown. handling is the context of the messages, which outlives ctx, and cutOff cancels handling.
-func (s *parkedSubscription) runTurn(ctx, handling context.Context, cutOff func(), e claimed, claimedAt time.Time) answer {
+// run emits an event and then its followers, and returns the answer to the last message.
+func (s *turns) run(e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
 		if s.mayClaimFollower(n, began) {
 			e.mark.followerClaim = s.config.ClaimTime
 		}
 		e.mark.turnBegan = sql.NullTime{Time: claimedAt, Valid: n > 1}
-		a := s.emit(ctx, cutOff, e)
+		a := s.emitter.emit(e)
 		follower, committed := e.mark.end()
 		if follower == nil {
 			return a
 		}
-		next, err := s.messageOf(handling, follower)
+		next, err := follower.message(s.setup)
 		usable := err == nil && committed // the error can be dropped, because the follower's next claim meets and reports it
 		if !usable || s.consumerPaused() {
 			a.follower = follower // the subscription's loop ends its claim
 			return a
 		}
-		s.working.add(next.id) // the subscription's claims leave out the event that this worker has
+		s.working.add(next.id)
 		s.working.remove(e.id)
 		e = next
 	}
 }
 
 // mayClaimFollower reports whether a turn that began at the given time may continue after its nth event.
-func (s *parkedSubscription) mayClaimFollower(n int, began time.Time) bool {
-	if s.takesSlices() { // the followers should come in a slice, which takes only events that were never claimed
+func (s *turns) mayClaimFollower(n int, began time.Time) bool {
+	if s.takesSlices { // the followers should come in a slice, which takes only events that were never claimed
 		return false
 	}
 	hasTime := time.Since(began) < turnTime
-	othersWait := s.crowded.Load() // the subscription's loop sets it while more events may be due than there are workers
+	othersWait := s.crowded.Load()
 	delaysOthers := n >= turnEvents && othersWait
 	return hasTime && !delaysOthers
 }

@@ -18,7 +18,7 @@ var wakeSQL string
 
 // failureOf describes the last error of a claimed event to the consumer's core, with a function that wakes the events that have
 // failed alike. fingerprint identifies that error. It is empty if the event has not failed, or has only asked to wait.
-func (s *parkedSubscription) failureOf(fingerprint string) claim.Failure {
+func failureOf(s *setup, fingerprint string) claim.Failure {
 	if fingerprint == "" {
 		return claim.Failure{}
 	}

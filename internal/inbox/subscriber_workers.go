@@ -6,8 +6,6 @@ package inbox
 
 import (
 	"math"
-	"slices"
-	"sync"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -18,14 +16,41 @@ import (
 // down.
 const unlimitedBorrow = 12
 
-// borrowWorkers borrows the topic's idle workers, as far as the pool has connections for them. Call returnWorkers afterwards.
-func (s *parkedSubscription) borrowWorkers() {
+// workers counts the workers of one subscription.
+type workers struct {
+	*setup
+	lender   *transport.Workers // lends the topic's idle workers; may be nil
+	borrowed int                // how many of those the subscription has
+	busy     int                // the workers that have an event
+}
+
+// free returns how many more workers may start now.
+func (s *workers) free() int {
+	if s.permit.State().Applies {
+		// The topic's permit lets only one event run at a time. Further ones would wait for it inside the user's router, and use up the
+		// time of its Timeout middleware.
+		return 1 - s.busy
+	}
+	return s.config.Parallelism + s.borrowed - s.busy
+}
+
+// start counts a worker that has got an event.
+func (s *workers) start() { s.busy++ }
+
+// end frees a worker after its last event.
+func (s *workers) end() {
+	s.busy--
+	s.giveBack()
+}
+
+// borrow borrows the topic's idle workers, as far as the pool has connections for them. Call giveBack afterwards.
+func (s *workers) borrow() {
 	most := math.MaxInt // how many more workers may be borrowed
 	connections := postgres.PoolLimit(s.store.db)
 	switch {
 	case s.permit.State().Applies: // only one event runs at a time
 		return
-	case s.workers == nil || s.workers.Waits:
+	case s.lender == nil || s.lender.Waits:
 		// There is nothing to borrow, or the workers mostly wait for a call or for the rate limit. They hold no connection during that
 		// wait, so the size of the pool does not limit how many are borrowed.
 	case connections > 0: // the pool has a limit
@@ -33,46 +58,18 @@ func (s *parkedSubscription) borrowWorkers() {
 		// has 28 connections for handlers, and 21 of them for retries. With 4 workers of its own, the subscription borrows up to 17.
 		retrySlots := transport.Share(postgres.HandlerConnections(connections))
 		most = retrySlots - s.config.Parallelism - s.borrowed
-	case s.workers.Batch > 1: // the pool has no limit, and the consumer has Batch
+	case s.lender.Batch > 1: // the pool has no limit, and the consumer has Batch
 		// The topic has many workers, because they share connections. But each parked event needs its own, and this pool would open
 		// them all. So borrow one worker for each batch that the workers could fill.
-		batches := s.workers.Lendable() / s.workers.Batch
+		batches := s.lender.Lendable() / s.lender.Batch
 		most = max(batches, unlimitedBorrow) - s.borrowed
 	}
-	s.borrowed += s.workers.Borrow(most)
+	s.borrowed += s.lender.Borrow(most)
 }
 
-// returnWorkers returns the borrowed workers that have no event.
-func (s *parkedSubscription) returnWorkers() {
-	needed := max(s.activeTurns-s.config.Parallelism, 0)
-	s.workers.Return(s.borrowed - needed)
+// giveBack returns the borrowed workers that have no event.
+func (s *workers) giveBack() {
+	needed := max(s.busy-s.config.Parallelism, 0)
+	s.lender.Return(s.borrowed - needed)
 	s.borrowed = needed
-}
-
-// working lists the parked events that a subscription's workers and slices have, so that its claims can leave them out. A handler
-// that ignores its time limit can outlast its claim. Its event would then be claimed again and again, and occupy one worker after
-// another. working is safe for concurrent use.
-type working struct {
-	mu  sync.Mutex
-	ids []string
-}
-
-func (w *working) add(id string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.ids = append(w.ids, id)
-}
-
-func (w *working) remove(id string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	i := slices.Index(w.ids, id)
-	w.ids = slices.Delete(w.ids, i, i+1)
-}
-
-// list returns a copy of the ids. It never returns nil, which would be null in SQL.
-func (w *working) list() []string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return append([]string{}, w.ids...)
 }

@@ -8,7 +8,6 @@ package inbox
 // process that has died, since one of them may have crashed it.
 
 import (
-	"context"
 	"database/sql"
 	_ "embed"
 	"fmt"
@@ -30,13 +29,20 @@ var (
 	sliceUnclaimSQL string
 )
 
-// slicer is the part of a subscription that offers slices.
+// slicer claims the slices of one subscription, and passes them to their handler.
 type slicer struct {
-	taker      transport.Taker // handles a slice; nil if the consumer takes only single events
-	openSlices int             // the number of slices that are being handled
-	sliceEnds  chan sliceEnd   // each open slice sends one value
-	keyDepth   int             // the most events of one key in the next slice
+	*setup
+	taker   transport.Taker // handles a slice; nil if the consumer takes only single events
+	claimer *claimer
+	ender   *claimEnder
+
+	open     int           // the number of slices that are being handled
+	ends     chan sliceEnd // each open slice sends one value to the subscription's loop, which calls end
+	keyDepth int           // the most events of one key in the next slice
 }
+
+// isUsed reports whether the consumer's handler takes slices.
+func (s *slicer) isUsed() bool { return s.taker != nil }
 
 // sliceEnd is the result of a slice.
 type sliceEnd struct {
@@ -45,44 +51,42 @@ type sliceEnd struct {
 	parked  []string           // the id of each key's first event; other claims leave these out while the slice is open
 }
 
-// offerSlices claims slices and starts their handlers, until enough slices are open or no event is due. It does nothing if the
-// consumer takes no slices. floor is the earliest due_at at which the claim of the next slice must begin.
-//
-// ctx ends at a shutdown. handling is the context of the messages, which outlives ctx, and cutOff cancels handling.
-func (s *parkedSubscription) offerSlices(ctx, handling context.Context, cutOff func()) (floor time.Time, err error) {
-	for s.takesSlices() && s.openSlices < transport.SlicesAtOnce && ctx.Err() == nil {
-		records, at, err := s.claimSlice(handling)
+// start claims slices and starts their handlers, until enough slices are open or no event is due. It does nothing if the consumer
+// takes no slices. The claims skip the events that were due before floor, and next is the floor for the next call.
+func (s *slicer) start(floor time.Time) (next time.Time, err error) {
+	for s.isUsed() && s.open < transport.SlicesAtOnce && !s.life.stopping() {
+		records, at, err := s.claim(floor)
 		if err != nil {
-			return s.floor, err
+			return floor, err
 		}
 		if len(records) == 0 {
 			return at, nil // no event that was due before the claim is left for a slice
 		}
-		s.openSlices++
+		s.open++
 		var parked []string
 		for i, r := range records {
 			firstOfKey := i == 0 || r.Queue != records[i-1].Queue
 			if firstOfKey {
 				parked = append(parked, r.Row.EventID)
-				s.working.add(r.Row.EventID)
+				s.claimer.working.add(r.Row.EventID)
 			}
 		}
 		go func() {
-			result := s.offer(ctx, handling, cutOff, records)
-			s.sliceEnds <- sliceEnd{records: result, since: at, parked: parked}
+			result := s.handle(records)
+			s.ends <- sliceEnd{records: result, since: at, parked: parked}
 		}()
 	}
-	return s.floor, nil
+	return floor, nil
 }
 
-// claimSlice claims the events of one slice. The events of a key are adjacent, and have the same Record.Queue. at is the database's
-// time. If one row cannot be read, claimSlice returns no record at all, because the later events of that key would overtake it.
-func (s *parkedSubscription) claimSlice(handling context.Context) (records []transport.Record, at time.Time, err error) {
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+// claim claims the events of one slice. The events of a key are adjacent, and have the same Record.Queue. at is the database's
+// time. If one row cannot be read, claim returns no record at all, because the later events of that key would overtake it.
+func (s *slicer) claim(floor time.Time) (records []transport.Record, at time.Time, err error) {
+	ctx, cancel := s.life.forStatement()
 	defer cancel()
 	mostFollowers := s.keyDepth - 1
-	statement, arguments, err := s.completeClaim(ctx, sliceClaimSQL,
-		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), mostFollowers, s.floor)
+	statement, arguments, err := s.claimer.completeClaim(ctx, sliceClaimSQL,
+		s.config.Consumer, s.topic, transport.MaxSliceEvents, transport.MaxSliceBytes, s.config.ClaimTime.Milliseconds(), mostFollowers, floor)
 	if err != nil {
 		return nil, at, fmt.Errorf("inbox: claim a slice: %w", err)
 	}
@@ -93,7 +97,7 @@ func (s *parkedSubscription) claimSlice(handling context.Context) (records []tra
 		if err := scan(append(row.columns(), &first)...); err != nil {
 			return err
 		}
-		e, err := s.messageOf(handling, &row)
+		e, err := row.message(s.setup)
 		if err != nil {
 			return err
 		}
@@ -115,36 +119,26 @@ func (s *parkedSubscription) claimSlice(handling context.Context) (records []tra
 	return records, at, nil
 }
 
-// offer passes a slice to its handler, and returns the records with their outcomes. After ctx ends, the handler has CloseTimeout
-// before cutOff cancels its context. If it does not return soon after that either, offer returns nil, and the events stay claimed.
-func (s *parkedSubscription) offer(ctx, handling context.Context, cutOff func(), records []transport.Record) []transport.Record {
+// handle passes a slice to its handler, and returns the records with their outcomes. If the handler does not return in time at a
+// shutdown, handle returns nil, and the events stay claimed.
+func (s *slicer) handle(records []transport.Record) []transport.Record {
 	returned := make(chan struct{})
 	go func() { // like the goroutine of a message's handler, this one may outlive the subscription
 		defer close(returned)
-		s.taker.Take(handling, records)
+		s.taker.Take(s.life.handling, records)
 	}()
-	select {
-	case <-returned:
-		return records
-	case <-ctx.Done():
-	}
-	cutOffTimer := time.AfterFunc(s.config.CloseTimeout, cutOff)
-	defer cutOffTimer.Stop()
-	select {
-	case <-returned:
-		return records
-	case <-time.After(s.config.CloseTimeout + cutOffTimeout):
+	if !s.life.awaitHandler(returned, nil) {
 		return nil
 	}
+	return records
 }
 
-// endSlice ends the claims of the events that a slice has not handled, and adapts the depth of the next slice.
-func (s *parkedSubscription) endSlice(end sliceEnd) {
-	s.openSlices--
+// end ends the claims of the events that a slice has not handled, and adapts the depth of the next slice.
+func (s *slicer) end(end sliceEnd) {
+	s.open--
 	for _, id := range end.parked {
-		s.working.remove(id)
+		s.claimer.working.remove(id)
 	}
-	s.lowerFloor(end.since) // the next claim must see the events that this slice has made due
 	records := end.records
 	var ids pq.StringArray
 	var claims pq.Int64Array
@@ -167,7 +161,7 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	if len(ids) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.statements, postgres.SettleTimeout)
+	ctx, cancel := s.life.forStatement()
 	defer cancel()
 	if _, err := postgres.Exec(ctx, s.store.db, s.store.SQL(sliceUnclaimSQL), s.config.Consumer, ids, claims, again); err != nil {
 		s.logger.Info("Cannot release the events of a slice; trying again",
@@ -176,18 +170,18 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 	}
 }
 
-// retryFirstOfKeys is called if the claims of a slice could not be ended. It adds the first unhandled event of each key to
-// claimsToEnd, which each poll tries again. That is enough, because the events behind it are blocked, and become due one by one.
+// retryFirstOfKeys is called if the claims of a slice could not be ended. Each poll then tries again for the first
+// unhandled event of each key. That is enough, because the events behind it are blocked, and become due one by one.
 //
 // The failed statement may have committed after all. The retry can then end the claim of the next slice on that event. That is as
 // safe as a claim that expires.
-func (s *parkedSubscription) retryFirstOfKeys(records []transport.Record) {
+func (s *slicer) retryFirstOfKeys(records []transport.Record) {
 	queue := 0 // the key whose first unhandled event was found last
 	for _, r := range records {
 		if r.Outcome != transport.Handled && r.Queue != queue {
 			queue = r.Queue
 			logged := logkeys.Consumed(s.config.Consumer, s.topic, r.Row.EventID, nil)
-			s.claimsToEnd = append(s.claimsToEnd, claimEnd{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
+			s.ender.endLater(claimEnd{id: r.Row.EventID, number: r.Row.Claim, logged: logged})
 		}
 	}
 }

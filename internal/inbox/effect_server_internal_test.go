@@ -15,7 +15,7 @@ func TestTheDatabaseHasRunThroughOnlyTransactionsThatBeganAfterItWasSeen(t *test
 	store, err := NewStore(testkit.Migrated(t), Config{})
 	require.NoError(t, err)
 	began := time.Now()
-	require.False(t, store.ranThrough(t.Context(), began))
-	require.False(t, store.ranThrough(t.Context(), began), "another transaction from before the first look")
-	require.True(t, store.ranThrough(t.Context(), time.Now()))
+	require.False(t, store.server.ranThrough(t.Context(), began))
+	require.False(t, store.server.ranThrough(t.Context(), began), "another transaction from before the first look")
+	require.True(t, store.server.ranThrough(t.Context(), time.Now()))
 }

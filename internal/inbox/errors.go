@@ -1,0 +1,25 @@
+package inbox
+
+import (
+	"errors"
+
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+)
+
+// The public package inbox has the same errors, and explains them to users.
+var (
+	// ErrInfrastructure marks an error that is not the event's fault, so the attempt does not count.
+	ErrInfrastructure = failure.ErrInfrastructure
+	// ErrOutcomeUnknown means that COMMIT was not confirmed. The next delivery finds out whether the commit happened.
+	ErrOutcomeUnknown = failure.ErrOutcomeUnknown
+	// ErrPayloadMismatch means that the inbox knows the event_id with a different payload.
+	ErrPayloadMismatch = errors.New("another payload was handled under this event_id")
+	// ErrBlocked means that an event was not handled because an event with its key is parked. Store.ParkBehind lets it wait.
+	ErrBlocked = errors.New("events of this key are parked")
+)
+
+// IsInfrastructure reports whether err is an outage and not a failure of the event.
+func IsInfrastructure(err error) bool { return failure.IsInfrastructure(err) }
+
+// infrastructure marks err as an outage. doing names the step that has failed.
+func infrastructure(doing string, err error) error { return failure.Infrastructure(doing, err) }

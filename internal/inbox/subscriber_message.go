@@ -1,0 +1,95 @@
+package inbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/claim"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// This file turns the row of a claimed event into a message.
+
+// errRaw is the Delivery.Undecodable of an event whose row has only the raw record.
+var errRaw = errors.New("only the record's raw bytes are stored, because it could not be decoded: correct the payload")
+
+// claimedRow has the columns that claim.sql, slice_claim.sql and take.sql return for a claimed event.
+type claimedRow struct {
+	Replayed
+
+	partition             sql.NullInt32
+	offset                sql.NullInt64
+	recordTime            sql.NullTime
+	key, payload, headers []byte
+
+	keyless     bool // the key is null, and not just empty
+	tombstone   bool // the payload is null, and not just empty
+	undecodable bool // the row has only the record's raw bytes
+	attempted   bool // a handler has had the event before
+
+	fingerprint string // of its last error; only claim.sql returns it
+}
+
+// columns returns the destinations for Scan, in the order of those statements.
+func (r *claimedRow) columns() []any {
+	return []any{&r.EventID, &r.Claim, &r.Rounds, &r.Deaths, &r.Attempts, &r.partition, &r.offset, &r.recordTime,
+		&r.key, &r.keyless, &r.payload, &r.tombstone, &r.headers, &r.undecodable, &r.attempted}
+}
+
+// claimed is an event that this subscription has claimed.
+type claimed struct {
+	id     string
+	claim  int64 // the number of the claim, which every change of the row must name
+	msg    *message.Message
+	logged logkeys.Event // names the event in the log; emit sets it before a handler can change the metadata
+	mark   *replayMark   // links the worker with the event's transaction, which finds it in the context of msg
+}
+
+// message builds the message for a row that the subscription s has claimed. Its context tells the consumer's core about the claim,
+// about the event's earlier failures, and where the event originally came from.
+func (r *claimedRow) message(s *setup) (claimed, error) {
+	metadata, again, err := decodeStoredHeaders(r.headers) // again: the event took effect before, and was refilled for another run
+	if err != nil {
+		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
+	}
+	mark := &replayMark{Replayed: r.Replayed, claimLength: s.config.ClaimTime}
+	mark.renewed.Store(new(time.Now())) // the age of the claim counts from here
+	mark.Consumer, mark.Again = s.config.Consumer, again
+	ctx := context.WithValue(s.life.handling, replayedKey{}, mark)
+	// The core calls this function to keep the claim while the event waits there, for example for a permit.
+	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
+		const noBudget = 0 // no effect begins yet, so the claim needs no time in reserve
+		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, noBudget)
+	})
+	// If the event succeeds, the core can wake the events that were parked with the same error.
+	ctx = claim.WithFailure(ctx, failureOf(s, r.fingerprint))
+	if r.attempted || again { // an event that a handler has had must not become a skip, even if its route is gone
+		ctx = roster.WithAttempted(ctx)
+	}
+	located := r.partition.Valid && r.offset.Valid // false on a broker without offsets
+	if located || r.recordTime.Valid {
+		key := Present(r.key, r.keyless) // nil only if the column is null
+		d := event.Delivery{Topic: s.topic, Partition: r.partition.Int32, Offset: r.offset.Int64, Key: key, Timestamp: r.recordTime.Time}
+		if !located {
+			d.Partition, d.Offset = transport.Nowhere, transport.Nowhere
+		}
+		if r.undecodable {
+			d.Undecodable = errRaw
+		}
+		ctx = transport.WithDelivery(ctx, d)
+	}
+	uuid := header.UUID(metadata, r.EventID)
+	payload := Present(r.payload, r.tombstone) // nil only for a tombstone
+	msg := message.NewMessageWithContext(ctx, uuid, payload)
+	msg.Metadata = metadata
+	return claimed{id: r.EventID, claim: r.Claim, msg: msg, mark: mark}, nil
+}
