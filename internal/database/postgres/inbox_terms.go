@@ -27,6 +27,11 @@ const (
 	routeIsCurrent = `route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute'`
 )
 
+// running is {{running}}: a process has claimed the parked event of the inbox row i, and has been alive in the last minute. A process
+// that has not declared itself counts as alive.
+const running = `((i.due_at = i.claimed_until and i.due_at > (select {{schema}}.clock()) and (i.claimed_by is null or i.claimed_by = any(array(` +
+	`select process from {{schema}}.inbox_process where seen_at > (select {{schema}}.clock()) - interval '1 minute')))) is true)`
+
 // replayedAt is {{replayed_at}}: the time of the last replay of the inbox row i, or null if the event has never been a dead letter.
 // Statements measure the wait of a replayed event from this time, because until then the event waited for a person.
 //

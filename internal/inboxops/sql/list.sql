@@ -6,9 +6,8 @@ select consumer, event_id, state, topic, kafka_partition, kafka_offset, record_t
        coalesce(octet_length(payload), 0)::bigint, attempts, deaths, replays, due_at,
        error_class, first_error, last_error, created_at, updated_at, fingerprint, owner, corrected_by, replay_id::text,
        coalesce(headers ->> 'event_type', headers ->> 'name', ''), coalesce(headers ->> 'tenant', ''),
-       (due_at = claimed_until and due_at > (select {{schema}}.clock()) and (claimed_by is null or claimed_by = any(array(
-          select process from {{schema}}.inbox_process where seen_at > (select {{schema}}.clock()) - interval '1 minute')))) is true
-  from {{schema}}.inbox
+       {{running}}
+  from {{schema}}.inbox i
  where state in ({{state}}) and {{filter}}
    and updated_at >= $12::timestamptz and (updated_at, consumer, event_id) > ($12::timestamptz, $13::text, $14::text)
  order by updated_at, consumer, event_id
