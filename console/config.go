@@ -26,7 +26,7 @@ type Config struct {
 	// the request with status 403.
 	Authorize func(*http.Request) User
 
-	// Schema holds the tables. The default is inbox.DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 	// Environment is shown on every page and in its title, such as "production". By default no name is shown.
 	Environment string
@@ -63,7 +63,7 @@ type Peer struct {
 	Name string
 	// DB needs the rights of migrations.Peer. The console never closes it, and never shows or logs the text of its errors.
 	DB *sql.DB
-	// Schema holds the peer's tables. The default is inbox.DefaultSchema.
+	// Schema holds the peer's tables. The default is "millrace".
 	Schema string
 	// ConsoleURL is the address of the peer's own console, where its events are repaired. By default there are no links to it.
 	ConsoleURL string

@@ -32,7 +32,7 @@ import (
 type External struct {
 	// DB is the database of the inbox; required.
 	DB *sql.DB
-	// Schema is the schema of the inbox. Default: inbox.DefaultSchema.
+	// Schema is the schema of the inbox. Default: "millrace".
 	Schema string
 	// Consumer names the consumer that makes the call. Default: the consumer whose handler the context comes from. Set it only outside
 	// a handler. If a handler sets the name of another consumer, Do uses this name, but logs an error, because both consumers would

@@ -16,7 +16,7 @@ import (
 
 // CursorConfig configures a CursorCollector. The zero value is ready for use.
 type CursorConfig struct {
-	// Schema holds the tables. Default inbox.DefaultSchema.
+	// Schema holds the tables. Default "millrace".
 	Schema string
 
 	// Timeout limits how long a scrape waits for the database. The default is 2 seconds.

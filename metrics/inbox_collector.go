@@ -21,7 +21,7 @@ import (
 
 // InboxConfig configures an InboxCollector. The zero value is ready for use.
 type InboxConfig struct {
-	// Schema holds the inbox tables. Default inbox.DefaultSchema.
+	// Schema holds the inbox tables. Default "millrace".
 	Schema string
 
 	// Timeout limits the queries of one scrape. Metrics that are not ready by then are omitted. The default is 2 seconds.

@@ -22,7 +22,7 @@ type KafkaConfig struct {
 	// Connection leads to the brokers. Its login must be allowed to describe the consumers' groups and topics.
 	Connection kafka.Connection
 
-	// Schema holds the inbox tables. Default inbox.DefaultSchema.
+	// Schema holds the inbox tables. Default "millrace".
 	Schema string
 
 	// Timeout limits how long a scrape waits for the brokers and the database. The default is 2 seconds.

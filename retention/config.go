@@ -28,7 +28,7 @@ const DefaultOutbox = 14 * day
 // Config says how old rows have to be before they may be deleted, and how hard a Cleaner works. The zero value is ready to use.
 // Each age may be Forever.
 type Config struct {
-	// Schema holds the tables. The default is inbox.DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 
 	// Outbox is how long events and their receipts are kept after the event was written. The default is 14 days.
@@ -36,7 +36,7 @@ type Config struct {
 	// An open finding about such an event stays until you close it with "millrace reconcile explain".
 	Outbox time.Duration
 	// Inbox is the dedup window: how long an inbox row is kept after it reached a final state. The default is
-	// inbox.DefaultDedupWindow. A row also stays while its event is in the outbox, unless Outbox is Forever.
+	// 14 days. A row also stays while its event is in the outbox, unless Outbox is Forever.
 	Inbox time.Duration
 	// InboxDuplicates is how long entries about suppressed deliveries are kept. The default is 14 days.
 	InboxDuplicates time.Duration

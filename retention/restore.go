@@ -59,7 +59,7 @@ var (
 
 // RestoreConfig says what Restore brings back.
 type RestoreConfig struct {
-	// Schema holds the tables. The default is inbox.DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 	// Archive is the directory; required.
 	Archive string

@@ -5,6 +5,7 @@ package inbox
 //   - The scheduler (batch_scheduler.go) picks the members of a transaction. batch_waiting.go decides when, and batch_size.go how many.
 //   - The runner (batch_run.go) runs that transaction, and repeats it if a failed effect has rolled it back.
 //   - batch_transaction.go has the steps of the transaction, and batch_effect.go those around each effect.
+//   - batch_ended.go decides how a transaction has ended that the Batch could not commit.
 //   - batch_member.go runs each effect on its caller's goroutine.
 
 import (

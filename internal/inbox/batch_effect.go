@@ -90,7 +90,7 @@ func (t *effectSeries) applyAsOne(taken []*member, effect func(ctx context.Conte
 	result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
 	_, err = t.afterEffect(run, result)
 	t.queues = []*queue{&run.queuedRows} // commit inserts these rows
-	first.queuedRows = &run.queuedRows   // abandon inserts them instead if the effect has committed by itself
+	first.queuedRows = &run.queuedRows   // a repair inserts them instead if the effect has committed by itself
 	for _, m := range taken {
 		m.mayHaveWritten = true
 		if err == nil {

@@ -39,7 +39,7 @@ type member struct {
 	fallbackReason error
 
 	fallsBack     bool // set by the scheduler at the end: the event has no result, and counts as single
-	resultIsFinal bool // set by sharedTx.abandon: an effect has ended the transaction, and this event must not run again
+	resultIsFinal bool // set by a repair: an effect has ended the transaction, and this event must not run again
 }
 
 // hasResult reports whether Batch.Once has an outcome or an error to return for the member.

@@ -86,7 +86,7 @@ func (t *sharedTx) run(members []*member) error {
 // stays. If COMMIT may have succeeded, each member without an error gets txErr, and its event's next delivery finds out.
 func (t *sharedTx) resetResults(members []*member, txErr error) {
 	for _, m := range members {
-		if m.resultIsFinal { // an effect has ended the transaction, and abandon has decided that this event must not run again
+		if m.resultIsFinal { // an effect has ended the transaction, and its repair has decided that this event must not run again
 			continue
 		}
 		m.outcome = 0

@@ -40,15 +40,13 @@
 //
 // The first three steps show how a single event is recognised as a duplicate, and how a failed event is stored.
 //
-//  1. event.go, store.go    The event that a Store is given, and the Store with its settings.
-//  2. once.go               One event takes effect once. once_transaction.go has the commit, once_failure.go has
-//     the failures, and effect.go has the call of the handler.
-//  3. park.go               A failed event waits. park_release_key.go lets its followers continue, and
-//     park_dead_letter.go gives it up.
-//  4. subscriber.go         A parked event is delivered again. Continue with subscriber_subscription.go,
+//  1. event.go and store.go have the event that a Store is given, and the Store with its settings.
+//  2. once.go lets one event take effect once. once_transaction.go has the commit, once_failure.go has the failures, and effect.go
+//     has the call of the handler.
+//  3. park.go lets a failed event wait. park_release_key.go lets its followers continue, and park_dead_letter.go gives it up.
+//  4. subscriber.go delivers a parked event again. subscriber_subscription.go has the loop, and lists its parts. Continue with
 //     subscriber_claim.go, subscriber_turn.go and once_parked.go.
-//  5. batch.go              Events share a transaction. Continue with batch_member.go and batch_transaction.go.
-//     once_all.go uses the same transaction for a slice.
+//  5. batch.go lets events share a transaction, and lists the files of a Batch. once_all.go uses the same transaction for a slice.
 //
 // Each other file adds one detail to the group whose prefix it has. The longer statements are in sql/, and each begins with a list
 // of its parameters.

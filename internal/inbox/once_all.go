@@ -71,7 +71,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	defer t.releaseAfterwards()  // makes the next event of each key due, if the transaction itself could not
 	done, err := t.effects.applyAsOne(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) })
 	defer done()
-	if err := t.commitOrAbandon(taken, err); err != nil { // without a taken member, only the records of duplicates commit
+	if err := t.commitOrAbandon(taken, err); err != nil { // it also commits the records of duplicates
 		return nil, err
 	}
 	return outcomes, nil

@@ -42,7 +42,9 @@ func (s *Store) replaceOriginals(ctx context.Context, tx *sql.Tx, e *Event) (nee
 }
 
 // replaceOriginal closes one original for the correction with this id. The corrections between the two are known to have had no effect.
-func (s *Store) replaceOriginal(ctx context.Context, tx *sql.Tx, e *Event, o header.Original, id string, between []string) (needless bool, err error) {
+func (s *Store) replaceOriginal(
+	ctx context.Context, tx *sql.Tx, e *Event, o header.Original, id string, between []string,
+) (needless bool, err error) {
 	// The original may still be on its way, for example in another partition.
 	if mayArrive := o.Row == o.EventID && o.Topic == e.Delivery.Topic; mayArrive {
 		if _, err := tx.ExecContext(ctx, s.SQL(originalReserveSQL), e.Consumer, o.EventID, o.Topic, o.PayloadHash); err != nil {

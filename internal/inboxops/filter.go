@@ -31,36 +31,28 @@ const maxErrorFilter = 16 << 10
 const StateWaiting = "waiting"
 
 // Filter picks events that did not take effect. An empty field matches everything.
+// The public package's Filter explains the other fields.
 type Filter struct {
-	// State is StateDead, the default, StateParked, StateBlocked or StateWaiting. Replays accept only StateDead.
-	State      string
-	Consumer   string
-	Topic      string
-	EventID    string
-	ErrorClass string
-	// Fingerprint selects events that failed in the same way; see Group. NoFingerprint selects events without a fingerprint.
+	State       string
+	Consumer    string
+	Topic       string
+	EventID     string
+	ErrorClass  string
 	Fingerprint string
 	Owner       string
-	// Since selects events that last became dead, parked or blocked at this time or later.
-	Since time.Time
+	Since       time.Time
 
 	// After continues a listing: set it to the Cursor of the last event you read. The zero value starts at the oldest event.
 	After Cursor
 	// Limit is the page size, at most MaxPage. The default is 100.
 	Limit int
 
-	// Until selects events that last became dead, parked or blocked at this time or earlier.
-	Until time.Time
-	// EventType selects by the metadata "event_type". For an event without it, the metadata "name" of package cqrs counts.
+	Until     time.Time
 	EventType string
-	// Error selects events whose last error contains this text. Case matters, and "…" stands for any text.
-	Error string
-	// Pattern is like Error, but must match the whole error. See ErrorCount.
-	Pattern string
-	// Tenant selects by the metadata tenant.
-	Tenant string
-	// Key selects by the bytes of the record key.
-	Key string
+	Error     string
+	Pattern   string
+	Tenant    string
+	Key       string
 }
 
 func (f *Filter) setDefaults() {

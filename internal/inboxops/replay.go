@@ -84,28 +84,18 @@ const (
 )
 
 // ReplayRequest selects the events of a replay and sets its limits.
+// The public package's ReplayRequest explains the other fields.
 type ReplayRequest struct {
 	Selection
 
-	// DedupWindow refuses events whose inbox row is older than this. Rows that other effects need to detect a duplicate may be gone
-	// by then. The default is DefaultDedupWindow.
 	DedupWindow time.Duration
-	// MaxReplays refuses events that have been replayed this many times. The default is DefaultMaxReplays.
-	MaxReplays int
-	// Override is your reason to ignore DedupWindow and MaxReplays, and to replay a payload mismatch. If it is empty, all three are refused.
-	Override string
+	MaxReplays  int
+	Override    string
 
-	// PerSecond is how many events are released per second, at most 1,000,000. The default is 50.
-	PerSecond float64
-	// MaxErrorRatio stops the replay when more than this share of its events fail again. An event that is parked again counts as
-	// failed until it has a result, unless its handler has returned event.RetryAfter. The default is 0.5. With 1, failures never stop
-	// the replay.
+	PerSecond     float64
 	MaxErrorRatio float64
-	// MinResults is how many events must have a result before MaxErrorRatio applies. The default is 100.
-	MinResults int
+	MinResults    int
 
-	// Expect is the number of events that you expect to replay. If the number differs, nothing is replayed and the error is
-	// ErrUnexpectedCount. Nil accepts any number.
 	Expect *int
 	// ExpectDigest is the ReplayPlan.Digest of a plan that you have checked. If other events would be replayed now, even as many, nothing
 	// is replayed and the error is ErrUnexpectedCount. The default accepts any events.

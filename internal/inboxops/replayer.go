@@ -43,12 +43,8 @@ var (
 	ErrReplayStopped = errors.New("the replay has stopped")
 )
 
-// Replayer drives replays: it releases their events to the consumers' Subscribers and records each result. It keeps each replay's
-// order and rate, and runs no handlers itself. Events with the same record key are handled in the order they failed.
-//
-// Any number of processes can run a Replayer. A lease in the database gives each replay to one process at a time. If that process
-// stops or dies, another continues the replay. Each event is released once, by a compare-and-set in the transaction that records
-// the release. A Replayer is safe for concurrent use.
+// Replayer drives replays: it releases their events to the consumers' Subscribers and records each result. A lease in the database
+// gives each replay to one process at a time. The public package's Replayer states the contract.
 type Replayer struct {
 	store  *Store
 	config ReplayerConfig
@@ -221,17 +217,12 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 }
 
 // ReplayerConfig configures a Replayer. The zero value is ready for production.
+// The public package's ReplayerConfig explains the fields.
 type ReplayerConfig struct {
-	// Schema is the schema of the tables. The default is DefaultSchema.
-	Schema string
-	// PollInterval is how often the Replayer looks for results. The default is 200 ms.
-	PollInterval time.Duration
-	// MaxInFlight limits how many released events of one replay can be without a result. An event that is parked again does not
-	// count, nor does an event that waits behind it. The default is 100.
-	MaxInFlight int
-	// Lease is how long other processes wait before they take over the replay of a dead process. The default is 30 s.
-	Lease time.Duration
-	// SearchInterval is how often Run looks for replays whose lease is free. The default is 5 s.
+	Schema         string
+	PollInterval   time.Duration
+	MaxInFlight    int
+	Lease          time.Duration
 	SearchInterval time.Duration
 }
 

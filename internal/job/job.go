@@ -83,7 +83,7 @@ func (j Job) Ended() bool { return j.State == "done" || j.State == "cancelled" }
 
 // Config says where the jobs are.
 type Config struct {
-	// Schema holds the tables. The default is inbox.DefaultSchema.
+	// Schema holds the tables. The default is "millrace".
 	Schema string
 	// Peers are needed only to cancel a refill of a peer's consumer that no process drives.
 	Peers []ledger.Peer
@@ -166,7 +166,7 @@ func (c *Control) find(ctx context.Context, id string) (Job, error) {
 // Stop stops a job, with an audit row, and returns its state. Events that it has passed on still take effect. If its process has not
 // reacted after 5 s, the state is "stopping". A dry run only checks. The errors are ErrNotFound and ErrHalted.
 //
-// Continue a replay with inbox.Store.ResumeReplay, and any other job by repeating its call. The keys of a stopped refill stay
+// Continue a replay with inboxops.Store.ResumeReplay, and any other job by repeating its call. The keys of a stopped refill stay
 // blocked for its RefillRequest.Hold, so continue or cancel it before then.
 func (c *Control) Stop(ctx context.Context, id string, by inbox.By, dryRun bool) (Job, error) {
 	j, err := c.halt(ctx, id, false, by, dryRun)

@@ -118,7 +118,7 @@ func (s *Source) Backlogs(ctx context.Context, client *kgo.Client) ([]Concern, e
 }
 
 // DeadLetters counts the dead letters by consumer and topic, the largest group first. more says that it has stopped counting. It is
-// cheaper than inbox.Store.Groups, and a relay's rights suffice.
+// cheaper than inboxops.Store.Groups, and a relay's rights suffice.
 func DeadLetters(ctx context.Context, db postgres.Querier, schema string) (groups []inboxops.Group, more bool, err error) {
 	groups, err = postgres.Collect(ctx, db, func(g *inboxops.Group) []any { return []any{&g.Consumer, &g.Topic, &g.Count, &g.Oldest, &more} },
 		postgres.Statement(deadSQL, schema), maxDead)

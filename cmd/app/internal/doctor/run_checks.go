@@ -62,7 +62,7 @@ type Config struct {
 	// Topics are checked in addition to the topics that the outbox has events for.
 	Topics []string
 
-	// Window says how long the inbox recognises duplicates, and how late they can arrive. The default is inbox.DefaultDedupWindow,
+	// Window says how long the inbox recognises duplicates, and how late they can arrive. The default is 14 days,
 	// without horizon and lease.
 	Window retention.Window
 
