@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/measure"
@@ -155,7 +155,7 @@ func (s *stage) inQueueTurn(ctx context.Context, o queueOptions, name string, ru
 			return err
 		}
 		defer func() { err = errors.Join(err, stopProxy()) }()
-		if t.pool, err = pgxpool.New(ctx, postgres.WithDefault(t.dsn, "pool_max_conns", strconv.Itoa(connections))); err != nil {
+		if t.pool, err = pgxpool.New(ctx, connstring.WithDefault(t.dsn, "pool_max_conns", strconv.Itoa(connections))); err != nil {
 			return err
 		}
 		defer t.pool.Close()

@@ -41,7 +41,7 @@ func findServer(address string) (s server, err error) {
 			return s, err
 		}
 	}
-	s.address, err = connstring.PGX.Parse(address)
+	s.address, err = connstring.Parse(address)
 	if err != nil || !s.address.IsURL() {
 		return s, errors.Join(fmt.Errorf("ServerURL or %s must be a URL, such as postgres://user:password@localhost:5432/postgres", serverVariable), err)
 	}

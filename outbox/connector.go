@@ -11,8 +11,9 @@ import (
 // ConnectorConfig says how to reach PostgreSQL.
 type ConnectorConfig struct {
 	// URL is a connection string of lib/pq, pgx or pgxpool. It may also list several hosts with their ports, and have libpq's parameters
-	// keepalives, keepalives_idle, keepalives_interval, keepalives_count, tcp_user_timeout and channel_binding. gssencmode may be
-	// disable or prefer. Errors never repeat the string or a part of its password.
+	// keepalives, keepalives_idle, keepalives_interval, keepalives_count, tcp_user_timeout, channel_binding, ssl_min_protocol_version and
+	// ssl_max_protocol_version. hostaddr may be one address for one host, and gssencmode may be disable or prefer. sslinline and
+	// sslmode=pqgo-... work only here. Errors never repeat the string or a part of its password.
 	//
 	// Without an sslmode, it requires TLS, unless all hosts are loopback addresses or sockets.
 	//
@@ -25,9 +26,9 @@ type ConnectorConfig struct {
 	ReadLogin func(ctx context.Context) (user, password string, err error)
 }
 
-// Validate returns an error if URL cannot be parsed.
+// Validate returns an error if URL cannot be parsed, or names a certificate or a service that cannot be read.
 func (c ConnectorConfig) Validate() error {
-	if _, err := postgres.ParsePQ(c.URL, postgres.DriversDialect(c.URL)); err != nil {
+	if err := (postgres.Connector{Address: c.URL}).Validate(); err != nil {
 		return fmt.Errorf("URL: %w", err)
 	}
 	return nil
@@ -42,11 +43,12 @@ func (c ConnectorConfig) Validate() error {
 // If URL has several hosts and no connect_timeout, a login skips a host that is silent for 2 s. It returns to that host only if no
 // other host fits.
 //
-// The driver is lib/pq, or pgx if URL has channel_binding=require, require_auth, sslcertmode, sslpassword or servicefile. Password
-// files and certificates are read for each connection.
+// The driver is lib/pq, or pgx if URL has channel_binding=require, require_auth, sslcertmode, sslpassword or servicefile. It is also pgx
+// if URL requires TLS for a list of hosts with a socket, or has a service that lib/pq cannot read. Password files and certificates are
+// read for each connection.
 func NewConnector(config ConnectorConfig) (driver.Connector, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("outbox: invalid ConnectorConfig: %w", err)
 	}
-	return postgres.Connector{Address: config.URL, Dialect: postgres.DriversDialect(config.URL), Login: config.ReadLogin}, nil
+	return postgres.Connector{Address: config.URL, Login: config.ReadLogin}, nil
 }

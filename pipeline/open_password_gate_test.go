@@ -50,7 +50,7 @@ func leadsElsewhere(address, server string) bool {
 			return true
 		}
 	}
-	c, err := postgres.ParsePQ(address, postgres.DriversDialect(address))
+	c, err := postgres.ParsePQ(address)
 	return err == nil && (other(c.Host, c.Port) || len(c.Multi) > 0 || c.Hostaddr.IsValid())
 }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
@@ -100,7 +100,7 @@ const slowCommits = `
 func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
 	t.Helper()
 	testkit.Exec(t, db, slowCommits)
-	onPQ, onPGX := testkit.Open(t, "postgres", dsn), cancellingPool(t, postgres.WithDefault(dsn, "pool_max_conns", "1"))
+	onPQ, onPGX := testkit.Open(t, "postgres", dsn), cancellingPool(t, connstring.WithDefault(dsn, "pool_max_conns", "1"))
 	onPQ.SetMaxOpenConns(1)
 	adapted := pgxtx.OpenDB(onPGX)
 	defer adapted.Close()

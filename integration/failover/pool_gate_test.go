@@ -214,7 +214,10 @@ func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 		t.Cleanup(pool.Close)
 		single, err := postgres.OpenDB("pgx", c.address)
 		require.NoError(t, err)
-		for driver, db := range map[string]*sql.DB{"pool": postgres.OpenOn(pool), "pgx": single, "lib/pq": sql.OpenDB(postgres.Connector{Address: c.address})} {
+		for driver, db := range map[string]*sql.DB{
+			"pool": postgres.OpenOn(pool), "pgx": single, "lib/pq": sql.OpenDB(postgres.Connector{Address: c.address}),
+			"command": sql.OpenDB(postgres.CommandConnector{Address: c.address}),
+		} {
 			logins.Go(func() {
 				defer db.Close()
 				ctx, cancel := context.WithTimeout(t.Context(), c.limit)

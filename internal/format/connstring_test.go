@@ -19,21 +19,15 @@ func FuzzConnectionString(f *testing.F) {
 	// Other parameters could name a file, which pgx would read.
 	withoutFiles := pgconn.ParseConfigOptions{ConnStringAllowedKeys: []string{"host", "port", "user", "password", "dbname", "sslmode", "application_name"}}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, dialect := range []connstring.Dialect{connstring.PQ, connstring.PGX} {
-			address, err := dialect.Parse(text)
-			extended, errAfter := dialect.Parse(dialect.WithDefault(text, "connect_timeout", "1"))
-			require.Equal(t, err, errAfter)
-			require.Equal(t, address.Doubt, extended.Doubt)
-			if err != nil {
-				continue
-			}
-			_, added := extended.Parameter("connect_timeout")
-			require.True(t, added)
-			for _, other := range []connstring.Dialect{connstring.PQ, connstring.PGX} {
-				again, err := other.Parse(address.Encode())
-				require.NoError(t, err)
-				require.Equal(t, address.Encode(), again.Encode())
-			}
+		address, err := connstring.Parse(text)
+		extended, errAfter := connstring.Parse(connstring.WithDefault(text, "connect_timeout", "1"))
+		require.Equal(t, err, errAfter)
+		require.Equal(t, address.Doubt, extended.Doubt)
+		if err == nil {
+			require.Contains(t, extended.Encode(), "connect_timeout=")
+			again, err := connstring.Parse(address.Encode())
+			require.NoError(t, err)
+			require.Equal(t, address.Encode(), again.Encode())
 		}
 
 		// We differ from pgx on purpose where it takes an @ in a parameter for the login's end, or a password's end for the host.
@@ -41,7 +35,7 @@ func FuzzConnectionString(f *testing.F) {
 		if err != nil || want.User == "" || strings.Contains(want.User+want.Password, "=") || strings.Count(text, "@") > 1 {
 			return
 		}
-		address, err := connstring.PGX.Parse(text)
+		address, err = connstring.Parse(text)
 		if err != nil && (strings.ContainsAny(text, "%[") || strings.Contains(text, "port")) {
 			return // pgx also accepts anything in brackets, and a port that has an encoded sign, or is malformed and then overridden
 		}

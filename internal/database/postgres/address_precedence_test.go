@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -33,11 +32,7 @@ func modeOfPGX(address string) (string, error) {
 }
 
 func modeOfConnector(address string) (string, error) {
-	return testkit.ModeOfPQ(postgres.ParsePQ(address, postgres.DriversDialect(address)))
-}
-
-func modeOfRelayReader(address string) (string, error) {
-	return testkit.ModeOfPQ(postgres.ParsePQ(address, connstring.PGX))
+	return testkit.ModeOfPQ(postgres.ParsePQ(address))
 }
 
 // useService writes a service file whose service "shop" has these lines.
@@ -49,7 +44,7 @@ func useService(t *testing.T, lines string) {
 
 func TestNoParserGivesWeakerTLSThanTheUserWrote(t *testing.T) {
 	for name, modeAt := range map[string]func(string) (string, error){
-		"Open's pool": modeOfPool, "NewConnector": modeOfConnector, "DirectURL on pgx": modeOfPGX, "DirectURL on lib/pq": modeOfRelayReader,
+		"Open's pool": modeOfPool, "NewConnector": modeOfConnector, "DirectURL and the command": modeOfPGX,
 	} {
 		t.Run(name, func(t *testing.T) { testkit.NeverWeakerTLS(t, modeAt) })
 	}
@@ -59,15 +54,17 @@ func TestBothDriversUseTheModeThatTheUserChose(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	useService(t, "sslmode=disable")
 	for address, want := range map[string]string{
-		"postgres://db/shop?ssl=true&sslmode=verify-full":     "verify-full",
-		"postgres://db/shop?sslmode=verify-full&ssl=true":     "verify-full",
-		"postgres://db/shop?service=shop&sslmode=verify-full": "verify-full",
-		"host=db service=shop sslmode=verify-full":            "verify-full",
-		"postgres://db/shop?sslmode=disable&ssl=true":         "require",
-		"postgres://db/shop?ssl=true":                         "require",
-		"postgres://db/shop?service=shop":                     "disable",
-		"host=db sslmode=require sslmode=disable":             "disable",
-		"postgres:///shop?host=/run/db&sslmode=verify-full":   "disable", // a socket has no TLS
+		"postgres://db/shop?ssl=true&sslmode=verify-full":        "verify-full",
+		"postgres://db/shop?sslmode=verify-full&ssl=true":        "verify-full",
+		"postgres://db/shop?service=shop&sslmode=verify-full":    "verify-full",
+		"host=db service=shop sslmode=verify-full":               "verify-full",
+		"postgres://db/shop?sslmode=disable&ssl=true":            "require",
+		"postgres://db/shop?ssl=true&sslmode=disable":            "require",
+		"postgres://db/shop?sslmode=verify-full&sslmode=disable": "verify-full",
+		"postgres://db/shop?ssl=true":                            "require",
+		"postgres://db/shop?service=shop":                        "disable",
+		"host=db sslmode=require sslmode=disable":                "disable",
+		"postgres:///shop?host=/run/db&sslmode=verify-full":      "disable", // a socket has no TLS
 	} {
 		for _, modeAt := range []func(string) (string, error){modeOfPool, modeOfConnector} {
 			got, err := modeAt(address)
@@ -79,17 +76,18 @@ func TestBothDriversUseTheModeThatTheUserChose(t *testing.T) {
 
 func TestOnLibPQTheLastRootCertificateOfTheAddressWins(t *testing.T) {
 	useService(t, "sslrootcert=/service.pem")
-	for _, query := range []string{"service=shop&sslrootcert=/own.pem", "sslrootcert=/earlier.pem&sslrootcert=/own.pem"} {
-		config, err := postgres.ParsePQ("postgres://db/shop?"+query, connstring.PQ)
+	own := rootFile(t)
+	for _, query := range []string{"service=shop&sslrootcert=" + own, "sslrootcert=/earlier.pem&sslrootcert=" + own + "&sslrootcert="} {
+		config, err := postgres.ParsePQ("postgres://db/shop?" + query)
 		require.NoError(t, err)
-		require.Equal(t, "/own.pem", config.SSLRootCert, query)
+		require.Equal(t, own, config.SSLRootCert, query)
 	}
 }
 
 // The default sslmode is chosen for the last one.
 func TestOnLibPQTheLastHostAddressWins(t *testing.T) {
 	t.Parallel()
-	config, err := postgres.ParsePQ("postgres://localhost/shop?hostaddr=192.0.2.1&hostaddr=127.0.0.1", connstring.PQ)
+	config, err := postgres.ParsePQ("postgres://localhost/shop?hostaddr=192.0.2.1&hostaddr=127.0.0.1")
 	require.NoError(t, err)
 	require.Equal(t, "127.0.0.1", config.Hostaddr.String())
 }
@@ -130,19 +128,18 @@ func TestAParameterOverridesTheURLAndTheServiceUnlessItIsEmpty(t *testing.T) {
 		got, err := onPGX(address)
 		require.NoError(t, err, address)
 		require.Equal(t, want, got, address)
-		for _, dialect := range []connstring.Dialect{connstring.PQ, connstring.PGX} {
-			got, err = onPQ(address, dialect)
-			require.NoError(t, err, address)
-			require.Equal(t, want, got, address)
-		}
+		got, err = onPQ(address)
+		require.NoError(t, err, address)
+		require.Equal(t, want, got, address)
 	}
 }
 
 func TestADefaultDoesNotOverrideTheService(t *testing.T) {
-	useService(t, "connect_timeout=3")
-	config, err := postgres.ParsePQ(postgres.WithDefault("postgres://db/shop?service=shop", "connect_timeout", "10"), connstring.PQ)
+	useService(t, "connect_timeout=3\npool_max_conns=5")
+	config, err := postgres.ParseServicePool("postgres://db/shop?service=shop")
 	require.NoError(t, err)
-	require.Equal(t, 3*time.Second, config.ConnectTimeout)
+	require.Equal(t, 3*time.Second, config.ConnConfig.ConnectTimeout)
+	require.EqualValues(t, 5, config.MaxConns)
 }
 
 func TestAnEmptyModeInAListOfKeywordsOverridesNothing(t *testing.T) {

@@ -1,6 +1,7 @@
 package postgres_test
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -8,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -34,8 +34,8 @@ func onPGX(address string) (login, error) {
 	return loginOfPGX(&config.ConnConfig.Config), nil
 }
 
-func onPQ(address string, dialect connstring.Dialect) (login, error) {
-	c, err := postgres.ParsePQ(address, dialect)
+func onPQ(address string) (login, error) {
+	c, err := postgres.ParsePQ(address)
 	place := fmt.Sprintf("%s %s:%d", c.User, c.Host, c.Port)
 	for _, other := range c.Multi {
 		place += fmt.Sprintf(",%s:%d", other.Host, other.Port)
@@ -50,24 +50,20 @@ func TestAnyPasswordIsReadOrExplainedAndNeverShown(t *testing.T) {
 		for _, spelling := range testkit.Spellings(t, "postgres://db.example.com:6432/orders", "shop", password) {
 			plain, err := pgconn.ParseConfig(spelling.Address)
 			pgxAccepts := err == nil && loginOfPGX(plain) == right
-			check := func(dialect connstring.Dialect, got login, err error) {
-				if spelling.Proper || pgxAccepts && dialect == connstring.PGX {
+			check := func(got login, err error) {
+				if spelling.Proper || pgxAccepts {
 					require.NoError(t, err, spelling.Address)
 					require.Equal(t, right, got, spelling.Address)
 				}
 				if err != nil {
 					require.ErrorContains(t, err, "use postgres://", spelling.Address)
 				} else {
-					err = postgres.HideLogin(spelling.Address, dialect, fmt.Errorf("no login at %s", got.place))
+					err = postgres.HideLogin(spelling.Address, fmt.Errorf("no login at %s", got.place))
 				}
 				testkit.NoPartOf(t, password, err.Error())
 			}
-			got, err := onPGX(spelling.Address)
-			check(connstring.PGX, got, err)
-			for _, dialect := range []connstring.Dialect{connstring.PGX, connstring.PQ} {
-				got, err = onPQ(spelling.Address, dialect)
-				check(dialect, got, err)
-			}
+			check(onPGX(spelling.Address))
+			check(onPQ(spelling.Address))
 		}
 	}
 }
@@ -75,46 +71,37 @@ func TestAnyPasswordIsReadOrExplainedAndNeverShown(t *testing.T) {
 func TestBothDriversReadAnUnusualAddressAlike(t *testing.T) {
 	t.Parallel()
 	for address, want := range map[string]login{
-		"postgres://u:p@db:1/team@corp/shop?sslmode=disable":                 {"u db:1 team@corp/shop map[]", "p"},
-		"POSTGRES://u@corp:p@ss@db:1/shop?sslmode=disable":                   {"u@corp db:1 shop map[]", "p@ss"},
-		"postgres://u:a#b?c{d@db:1/shop?sslmode=disable":                     {"u db:1 shop map[]", "a#b?c{d"},
-		"postgres://db:1?dbname=x&user=u@corp&password=p=&ssl=true":          {"u@corp db:1 x map[]", "p="},
-		"postgres://u:p@[::1]:1,[::2],c:3/shop?sslmode=disable":              {"u ::1:1,::2:5432,c:3 shop map[]", "p"},
-		"postgres://u:p@db:%31/shop?sslmode=disable":                         {"u db:1 shop map[]", "p"},
-		"postgres://u:p@%2Frun%2Fa@b:1/shop":                                 {"u /run/a@b:1 shop map[]", "p"},
-		"postgres://u:p@db:1/shop?sslmode=disable&a.b=1&&":                   {"u db:1 shop map[a.b:1]", "p"},
-		`host = db port=1 user=u password='a \' b' dbname=x sslmode=disable`: {"u db:1 x map[]", "a ' b"},
+		"postgres://u:p@db:1/team@corp/shop?sslmode=disable":                    {"u db:1 team@corp/shop map[]", "p"},
+		"POSTGRES://u@corp:p@ss@db:1/shop?sslmode=disable":                      {"u@corp db:1 shop map[]", "p@ss"},
+		"postgres://u:a#b?c{d@db:1/shop?sslmode=disable":                        {"u db:1 shop map[]", "a#b?c{d"},
+		"postgres://db:1?dbname=x&user=u@corp&password=p=&ssl=true":             {"u@corp db:1 x map[]", "p="},
+		"postgres://u:p@[::1]:1,[::2],c:3/shop?sslmode=disable":                 {"u ::1:1,::2:5432,c:3 shop map[]", "p"},
+		"postgres://u:p@db:%31/shop?sslmode=disable":                            {"u db:1 shop map[]", "p"},
+		"postgres://u:p@%2Frun%2Fa@b:1/shop":                                    {"u /run/a@b:1 shop map[]", "p"},
+		"postgres://u:p@db:1/shop?sslmode=disable&a.b=1&&":                      {"u db:1 shop map[a.b:1]", "p"},
+		"postgres://u:p@::1/shop?port=1&sslmode=disable":                        {"u ::1:1 shop map[]", "p"},
+		"postgres://u@a,b:1/shop?sslmode=disable&password=a+b&x.y=1&x.y=2#note": {"u a:5432,b:1 shop map[x.y:2#note]", "a+b"},
+		"postgres://u:p@db:1/shop?search_path=a,+b&timezone=Etc/GMT+1":          {"u db:1 shop map[search_path:a, b timezone:Etc/GMT+1]", "p"},
+		"postgres://u:p@db:1/shop?fallback_application_name=a":                  {"u db:1 shop map[application_name:a]", "p"},
+		`host = db port=1 user=u password='a \' b' dbname=x sslmode=disable`:    {"u db:1 x map[]", "a ' b"},
 	} {
 		got, err := onPGX(address)
 		require.NoError(t, err, address)
 		require.Equal(t, want, got, address)
-		got, err = onPQ(address, connstring.PQ)
+		got, err = onPQ(address)
 		require.NoError(t, err, address)
 		require.Equal(t, want, got, address)
 	}
 }
 
-func TestEachDriverKeepsItsReadingOfAnAmbiguousURL(t *testing.T) {
+func TestAPlusInThePasswordParameterIsNamedWhenTheLoginFails(t *testing.T) {
 	t.Parallel()
-	const address = "postgres://u@a,b:1/shop?sslmode=disable&password=a+b&x.y=1&x.y=2#note"
-	got, err := onPGX(address)
-	require.NoError(t, err)
-	require.Equal(t, login{"u a:5432,b:1 shop map[x.y:2#note]", "a+b"}, got)
-	got, err = onPQ(address, connstring.PQ)
-	require.NoError(t, err)
-	require.Equal(t, login{"u a:1,b:1 shop map[x.y:1]", "a b"}, got)
-}
-
-func TestLibPQReadsAnIPv6AddressWithoutBrackets(t *testing.T) {
-	t.Parallel()
-	got, err := onPQ("postgres://u:p@::1/shop?port=1&sslmode=disable", connstring.PQ)
-	require.NoError(t, err)
-	require.Equal(t, login{"u ::1:1 shop map[]", "p"}, got)
+	require.ErrorContains(t, postgres.HideLogin("postgres://u@db/shop?password=a+b", errors.New("refused")), "+ as %2B")
 }
 
 func TestParametersOverrideAListOfHostsAndPorts(t *testing.T) {
 	t.Parallel()
-	got, err := onPQ("postgres://u:p@a:1,b:2/shop?host=c&port=3&sslmode=disable", connstring.PQ)
+	got, err := onPQ("postgres://u:p@a:1,b:2/shop?host=c&port=3&sslmode=disable")
 	require.NoError(t, err)
 	require.Equal(t, login{"u c:3 shop map[]", "p"}, got)
 }
@@ -128,7 +115,7 @@ func TestAMistakeElsewhereInTheAddressShowsNoPassword(t *testing.T) {
 	} {
 		got, err := onPGX(address)
 		if err == nil {
-			err = postgres.HideLogin(address, connstring.PGX, fmt.Errorf("no login at %s", got.place))
+			err = postgres.HideLogin(address, fmt.Errorf("no login at %s", got.place))
 		}
 		require.ErrorContains(t, err, "use postgres://", address)
 		testkit.NoPartOf(t, "kV9wX2", err.Error())

@@ -24,11 +24,11 @@ func (e *DoubtfulLoginError) Unwrap() error { return e.Cause }
 
 // HideLogin makes the error of a login with that address safe to print. err may be nil. After one login has succeeded, the address is
 // known to be right, and later errors need no hiding.
-func HideLogin(address string, dialect connstring.Dialect, err error) error {
+func HideLogin(address string, err error) error {
 	if err == nil {
 		return nil
 	}
-	parsed, malformed := dialect.Parse(address)
+	parsed, malformed := connstring.Parse(address)
 	if doubt := errors.Join(malformed, parsed.Doubt); doubt != nil {
 		return &DoubtfulLoginError{Cause: err, doubt: doubt}
 	}
@@ -39,10 +39,9 @@ func HideLogin(address string, dialect connstring.Dialect, err error) error {
 type hidingConnector struct {
 	driver.Connector
 	address string
-	dialect connstring.Dialect
 }
 
 func (c hidingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
-	return conn, HideLogin(c.address, c.dialect, err)
+	return conn, HideLogin(c.address, err)
 }

@@ -43,17 +43,14 @@ type Direct struct {
 	resting    bool
 }
 
-// NewDirect checks the address but does not connect. Errors omit the address, because it may contain a password.
-func NewDirect(address string, before postgres.BeforeConnect) (*Direct, error) {
-	if _, err := postgres.ParsePGX(address); err != nil {
-		return nil, fmt.Errorf("DirectURL: %w", err)
-	}
+// NewDirect does not connect. The caller has validated the address.
+func NewDirect(address string, before postgres.BeforeConnect) *Direct {
 	connector := &connector{address: address, before: before}
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)
 	d := &Direct{db: db, connector: connector, idleTime: postgres.IdleTime(address), statements: map[string]*sql.Stmt{}}
 	d.idle = time.AfterFunc(d.idleTime, d.rest)
-	return d, nil
+	return d
 }
 
 // foundEvents postpones the rest. Only a second call within idleTime ends a rest, because a single event is not worth a login.

@@ -29,8 +29,7 @@ func TestReceiptsAreWrittenOnceWhereverTheDirectConnectionLeads(t *testing.T) {
 			if c.address != "" {
 				dsn = c.address
 			}
-			own, err := NewDirect(dsn, nil)
-			require.NoError(t, err)
+			own := NewDirect(dsn, nil)
 			defer own.Close()
 			testkit.Exec(t, own.db, c.setting)
 			insertEvents(t, db, 20)
@@ -54,7 +53,7 @@ func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T)
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	var deaf atomic.Bool
-	own, err := NewDirect(testkit.Listen(t, dsn, func(client net.Conn, address string) {
+	own := NewDirect(testkit.Listen(t, dsn, func(client net.Conn, address string) {
 		defer client.Close()
 		server, err := net.Dial("tcp", address)
 		if err != nil {
@@ -74,13 +73,12 @@ func TestReceiptsAreWrittenOnceIfTheDirectConnectionLosesTheAnswer(t *testing.T)
 			}
 		}
 	}), nil)
-	require.NoError(t, err)
 	defer own.Close()
 	insertEvents(t, db, 20)
 	r := enterRelay(t, db)
 	acked := items(t, db, claimAll(t, r))
 	progress := NewProgressStore(db, own, postgres.DefaultSchema, r.Anchor)
-	_, err = own.statement(t.Context(), progress.settle) //nolint:sqlclosecheck // kept until the connection closes
+	_, err := own.statement(t.Context(), progress.settle) //nolint:sqlclosecheck // kept until the connection closes
 	require.NoError(t, err)
 
 	deaf.Store(true)
@@ -95,8 +93,7 @@ func TestTheDirectConnectionIsOpenOnlyWhileEventsFlow(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	r := enterRelay(t, db)
 	shards := claimAll(t, r)
-	own, err := NewDirect(dsn+"&pool_max_conn_idle_time=1h", nil)
-	require.NoError(t, err)
+	own := NewDirect(dsn+"&pool_max_conn_idle_time=1h", nil)
 	defer own.Close()
 	require.Equal(t, time.Hour, own.idleTime)
 	openAfterRead := func(events int) bool {
@@ -125,8 +122,7 @@ func TestTheDirectConnectionIsOpenOnlyWhileEventsFlow(t *testing.T) {
 
 func TestTheDirectConnectionGetsUTF8FromAnyDatabase(t *testing.T) {
 	t.Parallel()
-	own, err := NewDirect(testkit.DSNWithEncoding(t, "LATIN1"), nil)
-	require.NoError(t, err)
+	own := NewDirect(testkit.DSNWithEncoding(t, "LATIN1"), nil)
 	defer own.Close()
 	require.Equal(t, "é", testkit.Scan[string](t, own.db, "select chr(233)"))
 }
@@ -138,8 +134,7 @@ func TestTheDirectConnectionKeepsItsPlansInEveryModeOfPGX(t *testing.T) {
 	r := enterRelay(t, db)
 	shards := claimAll(t, r)
 	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
-		own, err := NewDirect(dsn+"&default_query_exec_mode="+mode, nil)
-		require.NoError(t, err)
+		own := NewDirect(dsn+"&default_query_exec_mode="+mode, nil)
 		res, err := NewReader(db, own, postgres.DefaultSchema, r.Anchor).read(t.Context(), plan(shards, 100))
 		require.NoError(t, err)
 		require.Len(t, res.Items, 10)

@@ -87,8 +87,7 @@ func TestOnlyAPoolThatPreparesNothingCallsTheFunction(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	r := newCaughtUpRelay(t, db, db)
 	testkit.Exec(t, db, "drop function millrace.read_recent") // so each call is noted
-	own, err := NewDirect(dsn, nil)
-	require.NoError(t, err)
+	own := NewDirect(dsn, nil)
 	defer own.Close()
 	for _, c := range []struct {
 		driver, option string

@@ -71,8 +71,7 @@ func settleAll(e *engine.Engine) {
 func TestPlanMadeWhileTheTablesWereEmptyReadsNoWholeTable(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, `vacuum analyze millrace.outbox, millrace.outbox_receipt_batch, millrace.outbox_parked`)
-	own, err := NewDirect(dsn, nil)
-	require.NoError(t, err)
+	own := NewDirect(dsn, nil)
 	defer own.Close()
 	require.Equal(t, "off", testkit.Scan[string](t, own.db, "show jit"), "compiling takes longer than running")
 	args := literals(t, []any{[]int64{1}, []int64{0}, []int64{1}, []string{"1:1:"}, []int64{10}, []int64{engine.ResumeWindow}, 1 << 30, engine.LateLimit, rangeLimit,

@@ -156,8 +156,7 @@ func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 			if name == "another database" {
 				promote(t, other)
 			}
-			own, err := NewDirect(address, nil)
-			require.NoError(t, err)
+			own := NewDirect(address, nil)
 			defer own.Close()
 			reader := NewReader(db, own, postgres.DefaultSchema, anchor)
 			for range 2 {
@@ -173,28 +172,14 @@ func TestReadsGoThroughThePoolWhenTheDirectConnectionFails(t *testing.T) {
 func TestTheDirectConnectionClosesWhileTheServerIsSilent(t *testing.T) {
 	t.Parallel()
 	proxy, dsn := testkit.NewProxy(t, testkit.DSN(t))
-	own, err := NewDirect(dsn, nil)
-	require.NoError(t, err)
-	_, err = own.statement(t.Context(), "select 1") //nolint:sqlclosecheck // Close does it
+	own := NewDirect(dsn, nil)
+	_, err := own.statement(t.Context(), "select 1") //nolint:sqlclosecheck // Close does it
 	require.NoError(t, err)
 	proxy.Silence()
 	require.Eventually(t, func() bool {
 		own.Close()
 		return true
 	}, time.Minute, time.Millisecond)
-}
-
-func TestDirectURLIsNotRepeatedInErrors(t *testing.T) {
-	_, err := NewDirect("postgres://u:hidden-example@127.0.0.1:port/d", nil)
-	require.Error(t, err)
-	require.NotContains(t, err.Error(), "hidden-example")
-}
-
-// url.Values writes the space as a plus. The relay must start with a URL that its pool on lib/pq accepts.
-func TestADirectURLMayBeWrittenForLibPQ(t *testing.T) {
-	direct, err := NewDirect("postgres://u@127.0.0.1/d?datestyle=ISO%2C+MDY", nil)
-	require.NoError(t, err)
-	direct.Close()
 }
 
 // A read returns exactly the written values, and distinguishes null from empty.

@@ -17,8 +17,7 @@ import (
 func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	own, err := NewDirect(dsn, nil)
-	require.NoError(t, err)
+	own := NewDirect(dsn, nil)
 	defer own.Close()
 	register, e := enterRelay(t, db), testEngine()
 	for n, s := range claimAll(t, register) {

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 // connect opens the listener's connection, which holds the process's lock.
@@ -39,7 +38,7 @@ func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
 		err = connecting.Unwrap() // without user and database
 	}
 	if err != nil {
-		return nil, postgres.ExplainTLS(postgres.HideLogin(l.config.URL, connstring.PGX, err))
+		return nil, postgres.ExplainTLS(postgres.HideLogin(l.config.URL, err))
 	}
 	return conn, nil
 }

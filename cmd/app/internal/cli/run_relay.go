@@ -123,7 +123,7 @@ func publisherConfig(c config.Config, brokers kafka.Connection) kafka.PublisherC
 func forwarderConfig(c config.Config) forwarder.Config {
 	listen := ""
 	if c.Relay.WakeUp {
-		listen = command.ListenURL(c.DatabaseURL)
+		listen = c.DatabaseURL
 	}
 	policies := map[string]outbox.Policy{}
 	for _, topic := range c.Relay.SkipTopics {

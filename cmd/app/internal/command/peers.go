@@ -25,7 +25,7 @@ type Peers []Peer
 func OpenPeers(c config.Config) Peers {
 	var all Peers
 	for _, p := range c.Peers {
-		db := sql.OpenDB(postgres.Connector{Address: WithParameters(p.DatabaseURL), Login: loginFrom(p.DatabaseURLFile)})
+		db := sql.OpenDB(postgres.CommandConnector{Address: p.DatabaseURL, Login: loginFrom(p.DatabaseURLFile)})
 		db.SetConnMaxIdleTime(time.Minute)
 		all = append(all, Peer{p, db})
 	}

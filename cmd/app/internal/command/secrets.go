@@ -12,7 +12,6 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/login"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -31,8 +30,11 @@ func loginFrom(file string) postgres.ReadLogin {
 		if err != nil {
 			return account{}, err
 		}
-		parsed, err := postgres.ParsePQ(address, connstring.PQ)
-		return account{parsed.User, parsed.Password}, err
+		parsed, err := postgres.ParsePGX(address)
+		if err != nil {
+			return account{}, err
+		}
+		return account{parsed.User, parsed.Password}, nil
 	}, file)
 	return func(ctx context.Context) (string, string, error) {
 		l, err := read(ctx)

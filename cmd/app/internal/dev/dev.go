@@ -120,7 +120,7 @@ func checkLocal(cmd *cobra.Command, c config.Config) error {
 	const remedy = "is not on this machine: unset %s, or name it with --%s if you mean it"
 	if !cmd.Flags().Changed("database-url") && !usertext.Loopback(net.JoinHostPort(server.Host, "0")) && !strings.HasPrefix(server.Host, "/") {
 		host := server.Host
-		if parsed, err := connstring.PGX.Parse(c.DatabaseURL); err != nil || parsed.Doubt != nil {
+		if parsed, err := connstring.Parse(c.DatabaseURL); err != nil || parsed.Doubt != nil {
 			host = "that address" // its host may be a part of the password
 		}
 		return command.Usage(fmt.Errorf("PostgreSQL at %s "+remedy, host, "MILLRACE_DATABASE_URL", "database-url"))

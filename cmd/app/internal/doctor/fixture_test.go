@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -63,10 +64,9 @@ func (p *patient) reopen(change func(*url.URL)) {
 	if change != nil {
 		change(parsed)
 	}
-	query := parsed.Query()
-	query.Set("binary_parameters", "yes")
-	parsed.RawQuery = query.Encode()
-	p.services.DB = testkit.Open(p.t, "postgres", parsed.String())
+	db := sql.OpenDB(postgres.CommandConnector{Address: parsed.String()})
+	p.t.Cleanup(func() { db.Close() })
+	p.services.DB = db
 }
 
 // set alters a setting of the database.

@@ -113,7 +113,7 @@ func (c Config) Validate() error {
 
 // Services are the servers to check. For each server, set either the connection or the error that prevented it.
 type Services struct {
-	DB            *sql.DB // with lib/pq
+	DB            *sql.DB
 	DatabaseError error
 	Kafka         *kgo.Client
 	KafkaError    error

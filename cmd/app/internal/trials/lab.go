@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/migrations"
 )
 
@@ -155,7 +156,7 @@ func (a *app) labOn(ctx context.Context, db *sql.DB, c config.Config, record *la
 	ctx, failed := context.WithCancelCause(ctx)
 	defer failed(nil)
 	lab := crash.Config{
-		DB: db, DatabaseURL: command.WithParameters(c.DatabaseURL), OnPostgres: c.Broker == config.PostgresBroker,
+		DB: db, DatabaseURL: connstring.WithDefault(c.DatabaseURL, "binary_parameters", "yes"), OnPostgres: c.Broker == config.PostgresBroker,
 		Seed: f.seed, Shards: f.shards, Parallel: f.parallel, WorkerLog: log,
 		Done: func(r crash.Result, done, total int) {
 			bar.At("cases", done, total)

@@ -99,7 +99,7 @@ func on(ctx context.Context, config Config, aggregates int, topics []string, mea
 	for _, topic := range topics {
 		b.topics = append(b.topics, b.topic(topic))
 	}
-	parsed, err := connstring.PQ.Parse(config.DatabaseURL)
+	parsed, err := connstring.Parse(config.DatabaseURL)
 	if err != nil {
 		return fmt.Errorf("database_url: %w", err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// connector opens connections of lib/pq whose statements the trigger sees.
+// connector stands in for a user's pool on lib/pq, and shows its statements to the trigger. On pgx, Millrace would reach past it.
 // The lab's relays have no DirectURL, because its connections would bypass this connector.
 type connector struct {
 	dsn     string

@@ -2,6 +2,7 @@ package crash
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -54,14 +55,11 @@ func committed(ctx context.Context, t *turn) error {
 	if err := t.write(ctx); err != nil { // its process has ended, and so have its connections
 		return err
 	}
-	reopened, err := postgres.OpenDB("postgres", t.dsn)
-	if err != nil {
-		return err
-	}
+	reopened := sql.OpenDB(postgres.CommandConnector{Address: t.dsn})
 	defer reopened.Close()
 	shared := t.db
 	t.db = reopened
-	err = t.rows(ctx, 10, 10)
+	err := t.rows(ctx, 10, 10)
 	t.db = shared
 	if err != nil {
 		return err
