@@ -8,8 +8,8 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/external"
-	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 )
 
 var errCallNeedsConsume = errors.New("a Call route works only in Consume: pass the Route itself, or use External in a chain of your own")
@@ -48,7 +48,7 @@ func Call[T, R any](
 	call func(ctx context.Context, key string, value T) (R, error),
 	then func(ctx context.Context, tx *sql.Tx, value T, result R) error,
 ) Route {
-	route := delivery.DeclarationOf(e.On(func(ctx context.Context, tx *sql.Tx, value T) error {
+	declaration := route.DeclarationOf(e.On(func(ctx context.Context, tx *sql.Tx, value T) error {
 		v := handlerrun.From(ctx)
 		if v == nil {
 			return fmt.Errorf("handlers: %w: %w", inbox.ErrInfrastructure, errCallNeedsConsume)
@@ -79,14 +79,14 @@ func Call[T, R any](
 			return then(ctx, tx, value, result)
 		})
 	}))
-	route.Calls, route.Invalid = true, errors.Join(route.Invalid, validateStep(step))
+	declaration.Calls, declaration.Invalid = true, errors.Join(declaration.Invalid, validateStep(step))
 	if then != nil {
-		route.Invalid = errors.Join(route.Invalid, checkResult[R](step))
+		declaration.Invalid = errors.Join(declaration.Invalid, checkResult[R](step))
 	}
 	if call == nil {
-		route.Own = nil
+		declaration.Own = nil
 	}
-	return declare(e.Topic, e.Type, route)
+	return declare(e.Topic, e.Type, declaration)
 }
 
 // Refused marks the error of a call that the other system has certainly not carried out, as after HTTP 429. It works in Call and in

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 )
 
 // CQRSEvent turns an event handler of Watermill's cqrs into a route for Consume, so you need no cqrs.EventProcessor. The handler finds
@@ -35,15 +35,15 @@ func CQRSCommand(topic string, marshaler cqrs.CommandEventMarshaler, handler cqr
 
 func cqrsRoute(topic string, marshaler cqrs.CommandEventMarshaler, empty func() any, handle func(context.Context, any) error) Route {
 	if marshaler == nil {
-		return declare(topic, "", delivery.Declaration{Invalid: errors.New("the marshaler is nil")})
+		return declare(topic, "", route.Declaration{Invalid: errors.New("the marshaler is nil")})
 	}
-	name, route := marshaler.Name(empty()), delivery.Declaration{TypeOf: marshaler.NameFromMessage}
+	name, declaration := marshaler.Name(empty()), route.Declaration{TypeOf: marshaler.NameFromMessage}
 	if declared, ok := marshaler.(Marshaler); ok {
-		route.Invalid = declared.check(empty(), topic)
+		declaration.Invalid = declared.check(empty(), topic)
 	} else if name == "" {
-		route.Invalid = fmt.Errorf("the marshaler has no name for %T", empty())
+		declaration.Invalid = fmt.Errorf("the marshaler has no name for %T", empty())
 	}
-	route.Own = Raw(func(ctx context.Context, _ *sql.Tx, msg *message.Message) error {
+	declaration.Own = Raw(func(ctx context.Context, _ *sql.Tx, msg *message.Message) error {
 		value := empty()
 		if err := marshaler.Unmarshal(msg, value); event.IsPermanent(err) {
 			return err
@@ -52,7 +52,7 @@ func cqrsRoute(topic string, marshaler cqrs.CommandEventMarshaler, empty func() 
 		}
 		return handle(cqrs.CtxWithOriginalMessage(ctx, msg), value)
 	})
-	return declare(topic, name, route)
+	return declare(topic, name, declaration)
 }
 
 // Marshaler is a marshaler for the buses and handlers of Watermill's cqrs, made from a list of your [Event] declarations. It finds a
@@ -103,7 +103,7 @@ func (m Marshaler) Name(v any) string {
 }
 
 // NameFromMessage returns the message's event_type or, without that, its cqrs name.
-func (Marshaler) NameFromMessage(msg *message.Message) string { return delivery.TypeOf(msg) }
+func (Marshaler) NameFromMessage(msg *message.Message) string { return route.TypeOf(msg) }
 
 // Topic returns the topic that is declared for v. Call it in a bus's GeneratePublishTopic.
 func (m Marshaler) Topic(v any) (string, error) {
@@ -165,7 +165,7 @@ func (e Event[T]) marshal(v any) (*message.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	msg.Metadata[delivery.CQRSNameKey] = e.Type // for processors that still have a stock marshaler
+	msg.Metadata[route.CQRSNameKey] = e.Type // for processors that still have a stock marshaler
 	return msg, nil
 }
 

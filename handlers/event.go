@@ -19,7 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/nesting"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -162,12 +162,12 @@ func (e Event[T]) message(ctx context.Context, value T, attributes []event.Attri
 //
 // An event becomes a dead letter at once if its payload is missing, does not decode, or cannot be brought to Version.
 func (e Event[T]) On(handle func(ctx context.Context, tx *sql.Tx, value T) error) Route {
-	route := delivery.Declaration{Invalid: e.Validate(), Format: e.version(), Encode: func(value any) (*message.Message, error) {
+	declaration := route.Declaration{Invalid: e.Validate(), Format: e.version(), Encode: func(value any) (*message.Message, error) {
 		typed, _ := value.(T)
 		return e.message(context.Background(), typed, nil)
 	}}
 	if handle != nil {
-		route.Own = Raw(func(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
+		declaration.Own = Raw(func(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
 			value, err := e.decode(msg)
 			if err != nil {
 				return err
@@ -175,7 +175,7 @@ func (e Event[T]) On(handle func(ctx context.Context, tx *sql.Tx, value T) error
 			return handle(ctx, tx, value)
 		})
 	}
-	return declare(e.Topic, e.Type, route)
+	return declare(e.Topic, e.Type, declaration)
 }
 
 // decode returns only permanent errors.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 )
 
 // Listener gives one type of event to a function in every replica, for example to refresh a cache or a live page. Pass it to
@@ -22,7 +22,7 @@ type Listener Route
 // different keys arrive at the same time, so handle must be safe for concurrent use. Its context ends at a shutdown, and works with
 // EventFromContext.
 func (e Event[T]) Listen(handle func(ctx context.Context, value T) error) Listener {
-	listener := delivery.Declaration{Invalid: e.Validate()}
+	listener := route.Declaration{Invalid: e.Validate()}
 	if handle != nil {
 		listener.Own = func(msg *message.Message) error {
 			if err := undecodable(msg.Context()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 )
 
 // Route sends one type of event on one topic to a handler. Event.On, Event.OnSlice, Call, CQRSEvent and CQRSCommand return routes. Write one yourself for
@@ -21,14 +22,14 @@ type Route struct {
 }
 
 // declared is what Event and the cqrs functions know about their routes. Only package delivery can read it.
-type declared = delivery.Declared
+type declared = route.Declared
 
 // ByRoute turns routes into Watermill handlers, one for each topic. Each handler chooses a route by the event's type, as
 // Registrar.Consume describes. Use it only on a router of your own. The logger gets one line for each skipped type, and may be nil. The
 // error names every invalid route.
 func ByRoute(routes []Route, logger watermill.LoggerAdapter) (map[string]message.NoPublishHandlerFunc, error) {
-	topics, err := delivery.ByTopic(routes, func(r Route) delivery.Route {
-		return delivery.Route{Topic: r.Topic, Type: r.Type, Handler: r.Handler}
+	topics, err := delivery.ByTopic(routes, func(r Route) route.Route {
+		return route.Route{Topic: r.Topic, Type: r.Type, Handler: r.Handler}
 	}, logger)
 	if err != nil {
 		return nil, err
@@ -50,6 +51,6 @@ func ByRoute(routes []Route, logger watermill.LoggerAdapter) (map[string]message
 }
 
 // declare returns the route of a declaration.
-func declare(topic, eventType string, d delivery.Declaration) Route {
-	return Route{Topic: topic, Type: eventType, Handler: d.Own, declared: delivery.Declare(d)}
+func declare(topic, eventType string, d route.Declaration) Route {
+	return Route{Topic: topic, Type: eventType, Handler: d.Own, declared: route.Declare(d)}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 )
 
 // Item is one of the events that a handler of [Event.OnSlice] gets.
@@ -63,11 +64,11 @@ func (i Item[T]) Fail(err error) error {
 // The context belongs to no single event. So EventFromContext fails, and events that handle writes inherit nothing and keep their
 // generated ids. Set their cause and their id yourself.
 func (e Event[T]) OnSlice(handle func(ctx context.Context, tx *sql.Tx, items []Item[T]) error) Route {
-	route := delivery.Declaration{Invalid: e.Validate(), Format: e.version()}
+	declaration := route.Declaration{Invalid: e.Validate(), Format: e.version()}
 	if handle == nil {
-		return declare(e.Topic, e.Type, route)
+		return declare(e.Topic, e.Type, declaration)
 	}
-	sliced := &delivery.SliceRoute{
+	sliced := &route.Slice{
 		Decode: func(msg *message.Message) (any, error) {
 			value, err := e.decode(msg)
 			return Item[T]{value, msg}, err
@@ -80,19 +81,19 @@ func (e Event[T]) OnSlice(handle func(ctx context.Context, tx *sql.Tx, items []I
 			return handle(ctx, tx, items)
 		},
 	}
-	route.Slice, route.Own = sliced, sliceOfOne(sliced)
-	return declare(e.Topic, e.Type, route)
+	declaration.Slice, declaration.Own = sliced, sliceOfOne(sliced)
+	return declare(e.Topic, e.Type, declaration)
 }
 
 // sliceOfOne hides the event from the context, so that a handler behaves the same with slices of any length.
-func sliceOfOne(route *delivery.SliceRoute) message.NoPublishHandlerFunc {
+func sliceOfOne(sliced *route.Slice) message.NoPublishHandlerFunc {
 	return func(msg *message.Message) error {
 		ctx := msg.Context()
 		tx, ok := event.TxFromContext(ctx)
 		if !ok {
 			return fmt.Errorf("handlers: %w", ErrNoTx)
 		}
-		item, err := route.Decode(msg)
+		item, err := sliced.Decode(msg)
 		if err != nil {
 			return err
 		}
@@ -100,6 +101,6 @@ func sliceOfOne(route *delivery.SliceRoute) message.NoPublishHandlerFunc {
 			scope.Handler.Handled = txcontext.Handled{}
 		}
 		followup.End(tx)
-		return route.Handle(ctx, tx, []any{item})
+		return sliced.Handle(ctx, tx, []any{item})
 	}
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
+	"github.com/millrace-go/millrace/internal/delivery/listening"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/router"
 )
@@ -59,8 +60,8 @@ func (k *Kit) Consume(name string, config handlers.ConsumerConfig, routes ...han
 // shows in the test's log.
 func (k *Kit) Listen(listeners ...handlers.Listener) error {
 	k.t.Helper()
-	topics, err := delivery.ListenersByTopic(listeners, func(l handlers.Listener) delivery.Route {
-		return delivery.Route{Topic: l.Topic, Type: l.Type, Handler: l.Handler}
+	topics, err := listening.ByTopic(listeners, func(l handlers.Listener) route.Route {
+		return route.Route{Topic: l.Topic, Type: l.Type, Handler: l.Handler}
 	}, k.log)
 	if err != nil {
 		return fmt.Errorf("millracetest: %w", err)

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
@@ -50,7 +50,7 @@ func DeliverWith[T any](k *Kit, declared handlers.Event[T], value T, attributes 
 
 func deliver[T any](k *Kit, declared handlers.Event[T], values []T, attributes []event.Attribute) {
 	k.t.Helper()
-	encode := delivery.DeclarationOf(declared.On(nil)).Encode
+	encode := route.DeclarationOf(declared.On(nil)).Encode
 	messages := make([]*message.Message, len(values))
 	for i, value := range values {
 		msg, err := encode(value)

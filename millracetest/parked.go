@@ -6,7 +6,7 @@ import (
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -40,6 +40,6 @@ func (k *Kit) judgeParked(e inbox.DeadLetter) {
 // calls reports whether the event belongs to a route of handlers.Call. Where a type is unknown, the topic decides.
 func (p parking) calls(e inbox.DeadLetter) bool {
 	return slices.ContainsFunc(p.routes, func(r handlers.Route) bool {
-		return delivery.DeclarationOf(r).Calls && r.Topic == e.Topic && (r.Type == e.EventType || r.Type == "" || e.EventType == "")
+		return route.DeclarationOf(r).Calls && r.Topic == e.Topic && (r.Type == e.EventType || r.Type == "" || e.EventType == "")
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/listening"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 )
@@ -29,8 +30,8 @@ func (p *Pipeline) Listen(listeners ...handlers.Listener) error {
 	case p.Router().IsRunning():
 		return errors.New("pipeline: a listener was added after Run: add listeners first")
 	}
-	topics, err := delivery.ListenersByTopic(listeners, func(l handlers.Listener) delivery.Route {
-		return delivery.Route{Topic: l.Topic, Type: l.Type, Handler: l.Handler}
+	topics, err := listening.ByTopic(listeners, func(l handlers.Listener) route.Route {
+		return route.Route{Topic: l.Topic, Type: l.Type, Handler: l.Handler}
 	}, p.logger)
 	if err != nil {
 		return fmt.Errorf("pipeline: %w", err)

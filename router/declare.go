@@ -8,26 +8,26 @@ import (
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
-	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/views/setup"
 )
 
 // subscriptionsOf returns what a process declares for a consumer with these routes.
 func subscriptionsOf(name string, routes []handlers.Route) (list []roster.Entry) {
 	places := map[string]int{}
-	for _, route := range routes {
-		if _, known := places[route.Topic]; !known {
-			places[route.Topic] = len(list)
-			list = append(list, roster.Entry{Consumer: name, Topic: route.Topic, Formats: map[string]int{}})
+	for _, each := range routes {
+		if _, known := places[each.Topic]; !known {
+			places[each.Topic] = len(list)
+			list = append(list, roster.Entry{Consumer: name, Topic: each.Topic, Formats: map[string]int{}})
 		}
-		s := &list[places[route.Topic]]
-		if format := delivery.DeclarationOf(route).Format; format > 0 {
-			s.Formats[route.Type] = format
+		s := &list[places[each.Topic]]
+		if format := route.DeclarationOf(each).Format; format > 0 {
+			s.Formats[each.Type] = format
 		}
-		if route.Type == "" {
+		if each.Type == "" {
 			s.Others = true
 		} else {
-			s.Types = append(s.Types, route.Type)
+			s.Types = append(s.Types, each.Type)
 		}
 	}
 	return list

@@ -23,7 +23,7 @@
 //
 //	follow_up.go    the events that a handler writes
 //	call_state.go   rate limits, and calls to other systems
-//	unrouted.go     events without a route
+//	skips.go        events without a route
 //	slice_taker.go  several events in one call of a handler
 //	crash_guard.go  events that crash the process
 //

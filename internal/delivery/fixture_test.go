@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
+	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -68,9 +69,9 @@ func (s *scene) call(context.Context, string) ([]byte, error) {
 func (s *scene) start(eventType string) *delivery.Consumer {
 	s.t.Helper()
 	logger := watermill.NewCaptureLogger()
-	declared := delivery.Declare(delivery.Declaration{Calls: s.calls != nil})
-	byTopic, err := delivery.ByTopic([]delivery.Declared{declared}, func(delivery.Declared) delivery.Route {
-		return delivery.Route{Topic: topic, Type: eventType, Handler: s.handle}
+	declared := route.Declare(route.Declaration{Calls: s.calls != nil})
+	byTopic, err := delivery.ByTopic([]route.Declared{declared}, func(route.Declared) route.Route {
+		return route.Route{Topic: topic, Type: eventType, Handler: s.handle}
 	}, logger)
 	require.NoError(s.t, err)
 	routes, process := byTopic[topic], roster.NewProcess(s.db, postgres.DefaultSchema, logger)

@@ -289,7 +289,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a gathered skip acknowledged before its row", what: "an offset passes an event of which the inbox knows nothing",
-		edits:     []edit{{"internal/delivery/unrouted_gathered.go", "written := m.Written(d.ctx)", "written := true"}},
+		edits:     []edit{{"internal/delivery/gathered_skip.go", "written := m.Written(d.ctx)", "written := true"}},
 		scenarios: []scenario{in("./pipeline", "TestNoOffsetPassesAnUnwrittenSkip")},
 	},
 }

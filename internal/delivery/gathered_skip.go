@@ -1,0 +1,99 @@
+package delivery
+
+// No handler runs for a skip, so many skips can share one INSERT instead of having a transaction each (package gather). While a skip waits
+// for that statement, its message steps aside: it stays unanswered, but lets the next message of its key run.
+//
+// The INSERT takes only the simple cases. An event that it leaves out gets its own transaction afterwards. This file takes
+// a single message through that wait, and slice_skips.go a slice.
+
+import (
+	"fmt"
+
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/transport"
+)
+
+// ErrOutOfOrder has a message delivered again, so that it does not overtake an earlier one of its key. It wraps ErrStopping, so it is
+// neither logged nor counted as a failure.
+var ErrOutOfOrder = fmt.Errorf("an earlier event of the key must be delivered again: %w", ErrStopping)
+
+// gatherOr records a simple skip together with others. For any other event, it waits for the earlier skips of the key, and then calls alone.
+func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
+	position := transport.KeyPositionOf(d.ctx)
+	if position == nil || !c.config.KeyQueues { // only a subscriber with key queues lets a message step aside
+		return alone(d)
+	}
+	before, _ := position.Before.(*gathered) // nil unless the key's previous skip still waits for its row
+	eventType, isPlain := c.plainSkip(d)
+	if isPlain && position.Claim(d.Message) { // Claim asks whether the message may step aside
+		// The shared statement bypasses the Settler, so wait here during a pause or an outage.
+		if !c.settler.AwaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
+			return ErrStopping
+		}
+		if m := c.config.Routes.skips.join(d, eventType, before, position.Fetched); m != nil {
+			position.StepAside <- m // the subscriber may now deliver the key's next message
+			return c.finishGathered(d, m, before, position.Spare, eventType, alone)
+		}
+	}
+	if !before.Await(d.ctx) {
+		return ErrOutOfOrder
+	}
+	return alone(d)
+}
+
+// plainSkip returns the type of an event that has no route, and no other reason for a transaction of its own.
+func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
+	middlewareMustSeeIt := !c.gathers
+	if middlewareMustSeeIt || d.Refusal(c.effect.RequireEventID) != nil { // a refused event, such as an undecodable one, is no skip
+		return "", false
+	}
+	return c.config.Routes.skips.typeOf(d)
+}
+
+// finishGathered waits for the shared statement, and then for the previous skip of the key. If the statement has written the row, it calls
+// the hooks. Otherwise it calls alone. The message has stepped aside, so the subscriber's workers no longer limit how many messages do
+// this at once. The parameter permits limits that instead.
+func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Permits, eventType string, alone Step) (err error) {
+	keyMayContinue := false
+	defer func() { m.Finish(keyMayContinue) }()
+	written := m.Written(d.ctx)
+	inOrder := before.Await(d.ctx)
+	mustRedeliver := !written && (!inOrder || Stopping(d.ctx))
+	if mustRedeliver {
+		return ErrOutOfOrder
+	}
+	select {
+	case permits <- struct{}{}:
+		defer permits.Give()
+	case <-d.ctx.Done():
+		return d.ctx.Err()
+	}
+	if written {
+		c.config.Routes.skips.noteSkipped(eventType)
+		err = c.reportSkip(d)
+	}
+	if !written || err != nil { // after a panic in reportSkip, the usual steps deal with the event
+		err = alone(d)
+	}
+	keyMayContinue = inOrder && err == nil
+	return err
+}
+
+// reportSkip shows the hooks and the Tracer what the skip's own attempt would have shown them. It fails only if one of them panics.
+func (c *Consumer) reportSkip(d *Delivery) (err error) {
+	if d.trace == nil && c.effect.OnApplied == nil {
+		return nil
+	}
+	d.Message.Metadata = WithID(d.Message.Metadata, d.event.ID)
+	callHooks := Attempt(func(d *Delivery) (Result, error) {
+		c.effect.Report(d, inbox.Applied, nil)
+		return Result{Ending: Applied}, nil
+	})
+	report := callHooks.Recovered
+	if d.trace != nil {
+		_, err = d.trace.runAttempt(d, report)
+	} else {
+		_, err = report(d)
+	}
+	return err
+}

@@ -1,0 +1,179 @@
+package delivery
+
+// This file records the events whose type has no route. Such an event gets its transaction and passes the middleware, so duplicates,
+// blocked keys, batches and claims need no second set of rules. Where its handler would run, one of three things happens:
+//   - Usually, its inbox row records it as skipped.
+//   - If another live process of the consumer has a route, as in a rolling deploy, the transaction rolls back, and the event is parked for
+//     that process (elsewhere.go).
+//   - If a handler has attempted the event before, it becomes a dead letter, because a skip would delete its payload and its errors. The
+//     record of a call proves such an attempt too, even if the event has no inbox row yet.
+//
+// Two shortcuts make the usual case cheaper:
+//   - Skips that no middleware must see need no transaction, and share one INSERT (join).
+//   - A skip in a transaction would cost an INSERT of the inbox row, and an UPDATE that marks it. To save the UPDATE, the skip is presumed:
+//     the row is inserted as a skip at once. If middleware then drops the event or leads it to a handler, unrouted.go corrects the row.
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/delivery/gather"
+	"github.com/millrace-go/millrace/internal/delivery/route"
+	"github.com/millrace-go/millrace/internal/process/guard"
+)
+
+// maxLoggedTypes limits how many skipped types of a topic are remembered. Their names come from other programs.
+const maxLoggedTypes = 100
+
+// gatherTime is how long a skip waits for others. It counts from the fetch of the record. Otherwise, behind router middleware that passes
+// one message at a time, each skip would wait for the whole time.
+const gatherTime = 100 * time.Millisecond
+
+type (
+	gatherer = gather.Gatherer[roster.Arrival]
+	gathered = gather.Member[roster.Arrival]
+)
+
+// skips records the skips of a consumer's topic. It is safe for concurrent use.
+type skips struct {
+	routes route.Table
+	topic  string
+	logger watermill.LoggerAdapter
+
+	// declare sets these. Without them, no skip is recorded.
+	consumer string
+	process  *roster.Process // knows the routes of the consumer's other processes
+	gatherer *gatherer       // combines the rows of skips into one INSERT
+
+	mu      sync.Mutex
+	skipped map[string]bool // the types that have been skipped
+}
+
+func newSkips(routes route.Table, topic string, logger watermill.LoggerAdapter) *skips {
+	return &skips{routes: routes, topic: topic, logger: logger, skipped: map[string]bool{}}
+}
+
+func (s *skips) declare(consumer string, process *roster.Process) {
+	s.consumer, s.process, s.gatherer = consumer, process, gather.New(s.insertSkips)
+}
+
+// record notes in tx that events are skipped. It returns routedElsewhere or routeRemoved if an event must not be skipped. A process that
+// could not declare its routes in the database records nothing. ownSteps name the calls that middleware has made in this attempt. They do
+// not count as a handler's attempt.
+func (s *skips) record(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
+	events = s.withoutPresumed(ctx, events) // rows that were inserted as skips need no UPDATE
+	if len(events) == 0 {
+		return nil
+	}
+	own, declared, err := s.process.Declared(ctx, s.consumer, s.topic) // own is this process's subscription to the topic
+	var kept []roster.Unrouted                                         // the events that must not be skipped
+	if declared {
+		kept, err = s.process.Skip(ctx, tx, own, events, ownSteps)
+	}
+	switch {
+	case err != nil:
+		return failure.Infrastructure("record a skip", err)
+	case len(kept) == 1 && kept[0].Attempted:
+		return routeRemoved(kept[0].Type)
+	case len(kept) > 0: // only a slice can have several, and it then leaves each of them to the Consumer
+		return routedElsewhere(kept)
+	}
+	for _, e := range events {
+		if e.Attempted { // the caller knows of an attempt that the database has not shown
+			return routeRemoved(e.Type)
+		}
+		s.noteSkipped(e.Type)
+	}
+	return nil
+}
+
+// routeRemoved is the error of an event that a handler has attempted, and that has no route now.
+func routeRemoved(eventType string) error {
+	return event.Permanent(fmt.Errorf("handlers: the consumer no longer has a route for type %q: deploy one and replay the event, or discard it", eventType))
+}
+
+// wasAttempted reports whether a handler had the event before this delivery.
+func (d *Delivery) wasAttempted() bool {
+	return d.event.Returned.Own || d.event.Replayed && roster.Attempted(d.ctx) // this consumer's dead letter, or a row with attempts
+}
+
+// typeOf returns the event's type, and whether the event has no route and its inbox row can be inserted as a skip.
+func (s *skips) typeOf(d *Delivery) (eventType string, ok bool) {
+	if d.event.Replayed || d.event.Returned.RecordID != "" { // a handler may have attempted it
+		return "", false
+	}
+	_ = guard.Catch("TypeOf", func() { // a marshaler that panics does so again in the attempt
+		found, name, err := s.routes.Lookup(d.Message)
+		eventType = name
+		ok = found == nil && err == nil
+	})
+	return eventType, ok && s.process.InsertsSkip(s.consumer, s.topic, roster.Unrouted{EventID: d.event.ID, Type: eventType})
+}
+
+// join adds a skip to the next shared statement. before is the previous skip of its key, or nil. join returns nil if the event needs its own
+// transaction.
+func (s *skips) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
+	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
+	return s.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
+}
+
+func (s *skips) insertSkips(ctx context.Context, events []roster.Arrival) []string {
+	written, err := s.process.InsertSkips(ctx, s.consumer, s.topic, events)
+	if err != nil { // if the cause lasts, each event's own transaction meets and reports it
+		s.logger.Debug("Skips could not share a statement", watermill.LogFields{"events": len(events), "error": err.Error()})
+	}
+	return written
+}
+
+// presume returns the context for the deliveries' transaction. That context tells the inbox which rows to insert as skips. s may be nil.
+func (s *skips) presume(ctx context.Context, deliveries ...*Delivery) context.Context {
+	if s == nil {
+		return ctx
+	}
+	var events []roster.Unrouted
+	for _, d := range deliveries {
+		if eventType, ok := s.typeOf(d); ok && s.hasSkipped(eventType) {
+			events = append(events, roster.Unrouted{EventID: d.event.ID, Type: eventType})
+		}
+	}
+	return s.process.Presume(ctx, s.consumer, events...)
+}
+
+// withoutPresumed removes the events whose rows were inserted as skips of the right type. Those need no UPDATE.
+func (s *skips) withoutPresumed(ctx context.Context, events []roster.Unrouted) []roster.Unrouted {
+	return slices.DeleteFunc(events, func(e roster.Unrouted) bool {
+		p := roster.PresumedIn(ctx, s.consumer, e.EventID)
+		return p.Inserted() && p.Type == e.Type
+	})
+}
+
+// noteSkipped logs each type once, because a misspelt Type would otherwise lose events without a trace.
+func (s *skips) noteSkipped(name string) {
+	name = name[:min(len(name), event.MaxIDLength)]
+	s.mu.Lock()
+	first := !s.skipped[name] && len(s.skipped) < maxLoggedTypes
+	if first {
+		s.skipped[name] = true
+	}
+	s.mu.Unlock()
+	if first {
+		s.logger.Info("Events of this type are skipped, because the consumer has no route for it", watermill.LogFields{"event_type": name})
+	}
+}
+
+// hasSkipped reports whether an event of this type has really been skipped before. Only then is a skip presumed. Middleware may rename every
+// event of a type, and each presumption would then cost a correction.
+func (s *skips) hasSkipped(eventType string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.skipped[eventType]
+}
