@@ -38,12 +38,12 @@ func (n *NewerFormat) Unwrap() error { return n.Err }
 
 // leaveIfKnownElsewhere returns the event if it should be left to another live process, because only that knows its type or its format. Otherwise it
 // returns failed, the attempt's error.
-func (f *Effect) leaveIfKnownElsewhere(ctx context.Context, e inbox.Event, failed error) (*roster.Unrouted, error) {
+func leaveIfKnownElsewhere(ctx context.Context, process *roster.Process, e inbox.Event, failed error) (*roster.Unrouted, error) {
 	if left := eventRoutedElsewhere(failed, e.ID); left != nil && !event.IsPermanent(failed) {
 		return left, nil
 	}
 	newer, ok := errors.AsType[*NewerFormat](failed)
-	if !ok || f.process == nil { // without process, no other process is known
+	if !ok || process == nil { // without process, no other process is known
 		return nil, failed
 	}
 	// The statement that claims parked events reads the format from the stored header. If middleware has set another format, that
@@ -52,7 +52,7 @@ func (f *Effect) leaveIfKnownElsewhere(ctx context.Context, e inbox.Event, faile
 		return nil, failed
 	}
 	eventType := route.TypeOf(&message.Message{Metadata: e.Headers})
-	known, err := f.process.FormatElsewhere(ctx, e.Consumer, e.Delivery.Topic, eventType, newer.Format, newer.Known)
+	known, err := process.FormatElsewhere(ctx, e.Consumer, e.Delivery.Topic, eventType, newer.Format, newer.Known)
 	switch {
 	case err != nil:
 		return nil, failure.Infrastructure("look for a process that knows the format", err)

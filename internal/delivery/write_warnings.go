@@ -11,7 +11,10 @@ import (
 	"context"
 	"errors"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/advice"
 )
 
@@ -27,46 +30,37 @@ var (
 		"the handler, or middleware inside its transaction, has replaced the message's context: derive each context from msg.Context()")}
 )
 
-// warned says that a consumer has got a warning. It is a key of postgres.PoolState.Notes, a map for each database pool. A field of Effect
-// would not do, because each topic of a consumer has its own Effect.
+// warned says that a consumer has got a warning. It is a key of postgres.PoolState.Notes, a map for each database pool. A field of
+// writeWarnings would not do, because each topic of a consumer has its own.
 type warned struct {
 	schema, consumer string
 	warning          *warning
 }
 
-func (f *Effect) warnOnce(d *Delivery, w *warning) {
-	if _, told := f.pool.Notes.LoadOrStore(warned{f.Schema, d.event.Consumer, w}, true); !told {
-		f.Logger.Error(w.line, w.remedy, logFields(d.event, nil))
-	}
+// writeWarnings logs the warnings of one handler. It is safe for concurrent use.
+type writeWarnings struct {
+	pool   *postgres.PoolState
+	schema string
+	logger watermill.LoggerAdapter
 }
 
-// notePublished remembers for the rest of the round that a run has written to the outbox. Each attempt may have its own
-// Delivery, so the Handover remembers too.
-func (r *effectRun) notePublished() {
-	if !r.published.Load() { // the outbox sets it, through the function that withFollowUps has registered
-		return
-	}
-	d := r.delivery
-	d.published = true
-	d.handover.notePublished()
-}
-
-// checkFollowUps is called after a commit. It warns if this run has published nothing, although an earlier run, which was rolled back, has.
-func (r *effectRun) checkFollowUps() {
-	if r.published.Load() {
-		return
-	}
-	d := r.delivery
-	earlierRunPublished := d.published || d.handover.hasPublished()
-	if earlierRunPublished {
-		r.effect.warnOnce(d, followUpsLost)
+// checkFollowUps is called after a commit. It warns if the committed run has published nothing, although an earlier run has.
+func (w *writeWarnings) checkFollowUps(d *Delivery, committedHasPublished bool) {
+	if !committedHasPublished && d.hasPublished() {
+		w.warnOnce(d, followUpsLost)
 	}
 }
 
 // checkContext warns if the context that the handler has left on the message lacks the transaction. It misses middleware that replaces
 // the context only on a copy of the message, or restores it afterwards.
-func (r *effectRun) checkContext(left context.Context) {
+func (w *writeWarnings) checkContext(left context.Context, d *Delivery) {
 	if txcontext.ScopeOf(left) == nil {
-		r.effect.warnOnce(r.delivery, transactionLost)
+		w.warnOnce(d, transactionLost)
+	}
+}
+
+func (w *writeWarnings) warnOnce(d *Delivery, of *warning) {
+	if _, told := w.pool.Notes.LoadOrStore(warned{w.schema, d.event.Consumer, of}, true); !told {
+		w.logger.Error(of.line, of.remedy, d.LogFields(nil))
 	}
 }
