@@ -170,8 +170,8 @@ func (s *slicer) end(end sliceEnd) {
 	}
 }
 
-// retryFirstOfKeys is called if the claims of a slice could not be ended. Each poll then tries again for the first
-// unhandled event of each key. That is enough, because the events behind it are blocked, and become due one by one.
+// retryFirstOfKeys is called if the claims of a slice could not be ended. Each poll then tries again for the first unhandled
+// event of each key. That is enough, because the events behind it are blocked, and become due one by one.
 //
 // The failed statement may have committed after all. The retry can then end the claim of the next slice on that event. That is as
 // safe as a claim that expires.
