@@ -99,6 +99,15 @@ func TestAPlusInThePasswordParameterIsNamedWhenTheLoginFails(t *testing.T) {
 	require.ErrorContains(t, postgres.HideLogin("postgres://u@db/shop?password=a+b", errors.New("refused")), "+ as %2B")
 }
 
+func TestAsInLibpqAListOfHostsIgnoresPGPORT(t *testing.T) {
+	t.Setenv("PGPORT", "1")
+	for _, parse := range []func(string) (login, error){onPGX, onPQ} {
+		got, err := parse("postgres://u:p@a,b/shop?sslmode=disable")
+		require.NoError(t, err)
+		require.Equal(t, login{"u a:5432,b:5432 shop map[]", "p"}, got)
+	}
+}
+
 func TestParametersOverrideAListOfHostsAndPorts(t *testing.T) {
 	t.Parallel()
 	got, err := onPQ("postgres://u:p@a:1,b:2/shop?host=c&port=3&sslmode=disable")
