@@ -46,7 +46,10 @@ func (t *inquiry) failed(run *effectRun, err error) error {
 	stop := t.hurryAfter(run.ctx, rollsBack) // a database that does not answer must not delay the retry
 	defer stop()
 	f, err := t.observe(run, err)
-	state := t.probe(f, err) // may ask the server whether the session is still in this transaction
+	state := failure.Usable
+	if !run.leftWriter { // pgx can panic if that goroutine's statement meets an open query
+		state = t.probe(f, err) // may ask the server whether the session is still in this transaction
+	}
 	f.Tx = t.rollBack(state)
 	// If the connection is gone, find out whether the database is at fault. A permanent error counts in either case.
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {
