@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/connstring"
 )
@@ -128,7 +128,7 @@ func brokers(value any) string {
 
 func topics(value any) string {
 	for _, topic := range value.([]string) {
-		if event.ValidateTopic(topic) != nil {
+		if naming.ValidateTopic(topic) != nil {
 			return "list names of topics, separated by commas"
 		}
 	}

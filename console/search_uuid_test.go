@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/console"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -28,7 +29,7 @@ func TestAnotherProducersHandledEventIsFoundInItsTopic(t *testing.T) {
 		Headers: []kgo.RecordHeader{{Key: "_watermill_message_uuid", Value: []byte(uuid)}},
 	}
 	testkit.Produce(t, r)
-	id := event.DeriveID(event.Delivery{Topic: r.Topic, Timestamp: r.Timestamp}, r.Value)
+	id := header.DeriveID(event.Delivery{Topic: r.Topic, Timestamp: r.Timestamp}, r.Value)
 	testkit.Exec(t, s.db, `insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash)
 		values ('billing', $1, 'done', $2, 0, 0, sha256($3::bytea))`, id, r.Topic, r.Value)
 	db := testkit.Open(t, "postgres", testkit.As(t, s.dsn, migrations.Operator))

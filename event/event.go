@@ -5,19 +5,15 @@ import (
 	"fmt"
 	"strconv"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
-// MaxIDLength is the longest event_id in bytes.
-const MaxIDLength = 255
-
-// ErrInvalid matches every error of Parse, ValidateID and ValidateTopic.
-var ErrInvalid = errors.New("invalid event")
+// ErrInvalid matches every error of Parse, and the refusal of an event_id or of a topic's name.
+var ErrInvalid = naming.ErrInvalid
 
 // Event is the typed view of a message's metadata.
 type Event struct {
@@ -125,7 +121,7 @@ func Parse(msg *message.Message) (Event, error) {
 		Tenant:        m[TenantKey],
 	}
 	var errs []error
-	if err := ValidateID(e.ID); err != nil {
+	if err := naming.ValidateID(e.ID); err != nil {
 		errs = append(errs, err)
 	}
 	if v, ok := m[VersionKey]; ok {
@@ -176,46 +172,4 @@ func Key(msg *message.Message) (key string, ok bool) {
 		return k, true
 	}
 	return "", false
-}
-
-// ValidateID checks that an event_id can be stored and sent unchanged. It must have 1 to MaxIDLength bytes of valid UTF-8 without
-// control characters.
-func ValidateID(id string) error {
-	switch {
-	case id == "":
-		return fmt.Errorf("%w: missing %s", ErrInvalid, IDKey)
-	case len(id) > MaxIDLength:
-		return fmt.Errorf("%w: %s is %d bytes long, the limit is %d", ErrInvalid, IDKey, len(id), MaxIDLength)
-	case !utf8.ValidString(id):
-		return fmt.Errorf("%w: %s is not valid UTF-8", ErrInvalid, IDKey)
-	}
-	for _, r := range id {
-		if unicode.IsControl(r) {
-			return fmt.Errorf("%w: %s contains the control character %U", ErrInvalid, IDKey, r)
-		}
-	}
-	return nil
-}
-
-// MaxTopicLength is Kafka's limit on a topic name in bytes.
-const MaxTopicLength = 249
-
-// ValidateTopic checks a topic name against Kafka's rules. The name must have 1 to MaxTopicLength of the characters a-z, A-Z,
-// 0-9, '.', '_' and '-'. It must not be "." or "..". The error matches ErrInvalid.
-func ValidateTopic(topic string) error {
-	switch {
-	case topic == "":
-		return fmt.Errorf("%w: topic is empty", ErrInvalid)
-	case topic == "." || topic == "..":
-		return fmt.Errorf("%w: topic %q is reserved by Kafka", ErrInvalid, topic)
-	case len(topic) > MaxTopicLength:
-		return fmt.Errorf("%w: topic is %d bytes long, Kafka's limit is %d", ErrInvalid, len(topic), MaxTopicLength)
-	}
-	for _, c := range topic {
-		legal := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
-		if !legal {
-			return fmt.Errorf("%w: topic %q has the character %q; Kafka allows a-z, A-Z, 0-9, '.', '_' and '-'", ErrInvalid, topic, c)
-		}
-	}
-	return nil
 }

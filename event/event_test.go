@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
 func TestNewEventParsesToWhatItWasMadeOf(t *testing.T) {
@@ -56,10 +56,10 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 
 func TestEventIDsAreKeptWholeOrRefusedByName(t *testing.T) {
 	for _, id := range []string{strings.Repeat("x", 26), strings.Repeat("x", 37), strings.Repeat("x", 255), "bestellung-größe-7", "注文-1"} {
-		require.NoError(t, event.ValidateID(id), id)
+		require.NoError(t, naming.ValidateID(id), id)
 	}
 	for _, id := range []string{"", strings.Repeat("x", 256), "a\x00b", "a\nb", "\xff\xfe", "a\u0085b"} {
-		err := event.ValidateID(id)
+		err := naming.ValidateID(id)
 		require.ErrorIs(t, err, event.ErrInvalid, "%q", id)
 		require.ErrorContains(t, err, event.IDKey, "%q", id)
 	}
@@ -67,12 +67,12 @@ func TestEventIDsAreKeptWholeOrRefusedByName(t *testing.T) {
 
 func TestTopicsKafkaNeverAcceptsAreRefused(t *testing.T) {
 	for _, topic := range []string{"orders", "Orders", "a.b", "a-b", "a_b", strings.Repeat("a", 249), "..."} {
-		require.NoError(t, event.ValidateTopic(topic), topic)
+		require.NoError(t, naming.ValidateTopic(topic), topic)
 	}
 	for _, topic := range []string{"", "a b", "a:b", "$x", strings.Repeat("a", 250), ".", "..", "größe"} {
-		require.ErrorIs(t, event.ValidateTopic(topic), event.ErrInvalid, topic)
+		require.ErrorIs(t, naming.ValidateTopic(topic), event.ErrInvalid, topic)
 	}
-	require.ErrorContains(t, event.ValidateTopic("größe"), "'ö'")
+	require.ErrorContains(t, naming.ValidateTopic("größe"), "'ö'")
 }
 
 func TestZeroLengthKeyIsNotNoKey(t *testing.T) {
@@ -103,30 +103,12 @@ func TestPermanentSurvivesWrapping(t *testing.T) {
 	require.NoError(t, event.Permanent(nil))
 }
 
-// A recreated topic starts again at offset 0, so the same offset can hold a different event.
-func TestDerivedIDsTellRecordsApart(t *testing.T) {
-	at := time.UnixMilli(1_790_000_000_000)
-	base := event.Delivery{Topic: "orders", Partition: 1, Offset: 7, Timestamp: at}
-	id := event.DeriveID(base, []byte("body"))
-	require.Equal(t, id, event.DeriveID(base, []byte("body")), "stable")
-	require.NoError(t, event.ValidateID(id))
-	for name, other := range map[string]string{
-		"topic":     event.DeriveID(event.Delivery{Topic: "orders1", Partition: 1, Offset: 7, Timestamp: at}, []byte("body")),
-		"partition": event.DeriveID(event.Delivery{Topic: "orders", Partition: 2, Offset: 7, Timestamp: at}, []byte("body")),
-		"offset":    event.DeriveID(event.Delivery{Topic: "orders", Partition: 1, Offset: 8, Timestamp: at}, []byte("body")),
-		"timestamp": event.DeriveID(event.Delivery{Topic: "orders", Partition: 1, Offset: 7, Timestamp: at.Add(time.Millisecond)}, []byte("body")),
-		"body":      event.DeriveID(base, []byte("other")),
-	} {
-		require.NotEqual(t, id, other, name)
-	}
-}
-
 func FuzzValidateIDNeverAcceptsWhatCannotBeKept(f *testing.F) {
 	f.Add("order-1")
 	f.Add("\xff")
 	f.Fuzz(func(t *testing.T, id string) {
-		if event.ValidateID(id) == nil {
-			require.LessOrEqual(t, len(id), event.MaxIDLength)
+		if naming.ValidateID(id) == nil {
+			require.LessOrEqual(t, len(id), naming.MaxIDLength)
 			require.Equal(t, id, strings.ToValidUTF8(id, "?"))
 			require.NotContains(t, id, "\x00")
 		}

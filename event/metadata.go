@@ -2,7 +2,7 @@ package event
 
 // Metadata keys. Each travels as a Kafka header of the same name.
 const (
-	// IDKey holds the event's unique identity: at most MaxIDLength bytes of UTF-8 without control characters. Deduplication,
+	// IDKey holds the event's unique identity: at most 255 bytes of UTF-8 without control characters. Deduplication,
 	// receipts and look-ups use only this key.
 	IDKey = "event_id"
 	// UUIDKey carries the message's UUID to the consumer when the UUID is not the event_id. Deduplication never uses it.
@@ -45,8 +45,6 @@ const (
 	// CorrectsIDKey is set on an event that an operator has created to replace a faulty one. It holds the event_id of the replaced
 	// event.
 	CorrectsIDKey = "corrects_event_id"
-	// ErasedKey marks the stored metadata of an event whose content was removed by package erasure. It is never sent.
-	ErasedKey = "millrace_erased"
 	// TraceparentKey and TracestateKey hold the W3C trace context. The relay forwards them unchanged. A Tracer sets them.
 	TraceparentKey = "traceparent"
 	TracestateKey  = "tracestate"

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -159,7 +160,7 @@ func (c CloudEvent) describe(msg *message.Message) {
 // eventID is unique for each pair of source and id, because a source cannot contain a space.
 func (c CloudEvent) eventID() string {
 	id := c.Source + " " + c.ID
-	if event.ValidateID(id) == nil {
+	if naming.ValidateID(id) == nil {
 		return id
 	}
 	hash := sha256.Sum256([]byte(id))

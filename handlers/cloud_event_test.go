@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
@@ -125,7 +126,7 @@ func TestTheIdentityIsSourceAndIDTogether(t *testing.T) {
 		msg := binary(headers, nil)
 		_, err := handlers.CloudEvents(func(*message.Message) ([]*message.Message, error) { return nil, nil })(msg)
 		require.NoError(t, err)
-		require.NoError(t, event.ValidateID(msg.Metadata[event.IDKey]))
+		require.NoError(t, naming.ValidateID(msg.Metadata[event.IDKey]))
 		return msg.Metadata[event.IDKey]
 	}
 	require.Equal(t, "/orders 7", id(nil))

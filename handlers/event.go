@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/delivery/route"
@@ -64,7 +65,7 @@ type Event[T any] struct {
 // Validate returns an error that names every invalid field. Publish and Consume call it.
 func (e Event[T]) Validate() error {
 	var errs []error
-	if err := event.ValidateTopic(e.Topic); err != nil {
+	if err := naming.ValidateTopic(e.Topic); err != nil {
 		errs = append(errs, fmt.Errorf("Topic: %w", err))
 	}
 	if e.Type == "" {

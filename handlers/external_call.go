@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
@@ -54,7 +55,7 @@ func (x External) Validate() error {
 		errs = append(errs, errors.New("DB is missing"))
 	}
 	if x.EventID != "" {
-		errs = append(errs, event.ValidateID(x.EventID))
+		errs = append(errs, naming.ValidateID(x.EventID))
 	}
 	if lifetime := x.IdempotencyKeyLifetime; lifetime != 0 && lifetime < time.Second {
 		errs = append(errs, fmt.Errorf("IdempotencyKeyLifetime: %s is too short: use at least 1s", lifetime))
@@ -163,7 +164,7 @@ func (x *External) nameConsumer(ctx context.Context) {
 
 // check refuses a call that cannot be recorded. A bad id or step may concern only this event, so it must not stop the others for ever.
 func (x External) check(step string) error {
-	ofEvent := errors.Join(event.ValidateID(x.EventID), validateStep(step))
+	ofEvent := errors.Join(naming.ValidateID(x.EventID), validateStep(step))
 	if x.EventID == "" {
 		ofEvent = fmt.Errorf("the context names no event: pass on the context of a handler that has its transaction, or set EventID: %w", ofEvent)
 	}

@@ -77,7 +77,7 @@ func TestDeadBrokerParksNothing(t *testing.T) {
 
 	last := map[string]int{}
 	for _, record := range testkit.ReadTopicOn(t, s.brokers, s.topic) {
-		id := header(record, event.IDKey)
+		id := headerOf(record, event.IDKey)
 		order, number, ok := strings.Cut(id, "-v")
 		require.True(t, ok, id)
 		version, err := strconv.Atoi(number)

@@ -217,7 +217,7 @@ func (s *system) requireNoneSkipped(consumer string) {
 	}
 	for _, record := range testkit.ReadTopic(s.t, s.topic) {
 		if record.Offset < committed[record.Partition] {
-			require.True(testkit.Promise(s.t), known[header(record, event.IDKey)], "partition %d is committed up to %d, past offset %d",
+			require.True(testkit.Promise(s.t), known[headerOf(record, event.IDKey)], "partition %d is committed up to %d, past offset %d",
 				record.Partition, committed[record.Partition], record.Offset)
 		}
 	}

@@ -150,8 +150,8 @@ func TestReturnedEventsArePublishedOnce(t *testing.T) {
 	s.awaitEffects(audit, produced...)
 	causes := []string{}
 	for _, record := range testkit.ReadTopic(t, bills) {
-		causes = append(causes, header(record, event.CausationIDKey))
-		require.Equal(t, "correlation of "+header(record, event.CausationIDKey), header(record, event.CorrelationIDKey))
+		causes = append(causes, headerOf(record, event.CausationIDKey))
+		require.Equal(t, "correlation of "+headerOf(record, event.CausationIDKey), headerOf(record, event.CorrelationIDKey))
 	}
 	require.ElementsMatch(t, ids, causes, "one bill per order")
 }

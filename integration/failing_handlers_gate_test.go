@@ -230,7 +230,7 @@ func TestUndecodableRecordBlocksNothing(t *testing.T) {
 	for _, record := range testkit.ReadTopic(t, s.topic+".dlq") {
 		require.Equal(t, garbage, record.Value)
 		// The key is binary, but the outbox stores only text keys.
-		require.Equal(t, base64.StdEncoding.EncodeToString(key), header(record, middleware.KeyPoisonedKey))
+		require.Equal(t, base64.StdEncoding.EncodeToString(key), headerOf(record, middleware.KeyPoisonedKey))
 	}
 	require.Equal(t, joined, broker.requests(kmsg.JoinGroup), "it has not left its group")
 }

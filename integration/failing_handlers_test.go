@@ -183,7 +183,7 @@ func TestHostileErrorTextHoldsUpNoDeadLetter(t *testing.T) {
 	onTopic := testkit.ReadTopic(t, s.topic+".dlq")
 	require.Len(t, onTopic, 1)
 	require.Equal(t, payload, onTopic[0].Value)
-	for _, kept := range []string{dead[0].LastError, header(onTopic[0], middleware.ReasonPoisonedKey)} {
+	for _, kept := range []string{dead[0].LastError, headerOf(onTopic[0], middleware.ReasonPoisonedKey)} {
 		require.LessOrEqual(t, len(kept), 4<<10)
 		require.True(t, utf8.ValidString(kept))
 		require.False(t, strings.ContainsFunc(kept, unicode.IsControl))

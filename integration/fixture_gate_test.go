@@ -56,7 +56,7 @@ func (s *system) requireTrueReceipts() {
 		from millrace.outbox_receipt join millrace.outbox using (shard, position)`)
 	places := map[string]bool{}
 	for _, record := range testkit.ReadTopicOn(s.t, s.brokers, s.topic) {
-		places[fmt.Sprintf("%d/%d/%s", record.Partition, record.Offset, header(record, event.IDKey))] = true
+		places[fmt.Sprintf("%d/%d/%s", record.Partition, record.Offset, headerOf(record, event.IDKey))] = true
 	}
 	for _, receipt := range receipts {
 		require.True(testkit.Promise(s.t), places[receipt], receipt)

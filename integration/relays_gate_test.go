@@ -45,7 +45,7 @@ func TestRelaysThatAreSlowOrKilledReorderNothing(t *testing.T) {
 	s.awaitFor(3*patience, func() bool { return s.pending() == 0 })
 	ids := []string{}
 	for _, record := range testkit.ReadTopic(t, s.topic) {
-		ids = append(ids, header(record, event.IDKey))
+		ids = append(ids, headerOf(record, event.IDKey))
 	}
 	requireAscending(t, ids)
 	slices.Sort(ids)

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -54,9 +55,9 @@ func (Marshaler) Marshal(topic string, msg *message.Message) (*sarama.ProducerMe
 	return record, nil
 }
 
-// Unmarshal returns the message for a record. A record without an event_id gets one from event.DeriveID. If Watermill's UUID
-// header is missing, the event_id also becomes the message UUID. Unmarshal returns a permanent error if event.ValidateID refuses
-// the event_id.
+// Unmarshal returns the message for a record. A record without an event_id gets one from its position, time and payload. If Watermill's
+// UUID header is missing, the event_id also becomes the message UUID. Unmarshal returns a permanent error if the event_id is too long,
+// is not UTF-8 or has a control character.
 //
 // A record that Debezium made of an outbox row gives the same message as the relay's record. So set Marshaler as the Unmarshaler
 // of Watermill's Kafka subscriber before Debezium carries the events. Subscriber converts such records for every Unmarshaler.
@@ -224,18 +225,18 @@ func identify(msg *message.Message, d event.Delivery) error {
 		msg.Metadata = message.Metadata{}
 	}
 	if msg.Metadata[event.IDKey] == "" {
-		msg.Metadata[event.IDKey] = event.DeriveID(d, msg.Payload)
+		msg.Metadata[event.IDKey] = header.DeriveID(d, msg.Payload)
 	}
 	if msg.UUID == "" {
 		msg.UUID = msg.Metadata[event.IDKey]
 	}
-	return event.ValidateID(msg.Metadata[event.IDKey])
+	return naming.ValidateID(msg.Metadata[event.IDKey])
 }
 
 // undecoded returns the message for a record that the Unmarshaler refused: the raw value and the headers that are valid text. The
 // event_id is always derived, so a damaged copy cannot take the identity of the good record.
 func undecoded(record *sarama.ConsumerMessage) *message.Message {
-	id := event.DeriveID(delivery(record), record.Value)
+	id := header.DeriveID(delivery(record), record.Value)
 	msg := message.NewMessage(id, record.Value)
 	for _, header := range record.Headers {
 		if len(header.Key) > 0 && utf8.Valid(header.Key) && utf8.Valid(header.Value) {

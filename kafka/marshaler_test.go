@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -57,7 +59,7 @@ func TestRecordWithoutEventIDGetsAStableOne(t *testing.T) {
 	record := &sarama.ConsumerMessage{Topic: "t", Partition: 2, Offset: 7, Value: []byte("v"), Timestamp: time.UnixMilli(5)}
 	msg, err := kafka.Marshaler{}.Unmarshal(record)
 	require.NoError(t, err)
-	expected := event.DeriveID(event.Delivery{Topic: "t", Partition: 2, Offset: 7, Timestamp: time.UnixMilli(5)}, []byte("v"))
+	expected := header.DeriveID(event.Delivery{Topic: "t", Partition: 2, Offset: 7, Timestamp: time.UnixMilli(5)}, []byte("v"))
 	require.Equal(t, expected, msg.Metadata[event.IDKey])
 	require.Equal(t, expected, msg.UUID)
 
@@ -89,7 +91,7 @@ func FuzzUnmarshal(f *testing.F) {
 			require.True(t, event.IsPermanent(err))
 			return
 		}
-		require.NoError(t, event.ValidateID(msg.Metadata[event.IDKey]))
+		require.NoError(t, naming.ValidateID(msg.Metadata[event.IDKey]))
 		require.Equal(t, value, []byte(msg.Payload))
 		require.NotEmpty(t, msg.UUID)
 	})

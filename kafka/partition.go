@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/keyqueue"
 )
@@ -50,7 +51,7 @@ func (assignment) Peek(content any) transport.Waiting {
 		}
 	}
 	d := event.Delivery{Topic: record.Topic, Partition: record.Partition, Offset: record.Offset, Timestamp: record.Timestamp}
-	return transport.Waiting{ID: event.DeriveID(d, record.Value), Key: record.Key, UUID: string(uuid), Offset: record.Offset}
+	return transport.Waiting{ID: header.DeriveID(d, record.Value), Key: record.Key, UUID: string(uuid), Offset: record.Offset}
 }
 
 // Passed marks the records for the next commit.

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -102,7 +102,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 // When ctx ends or you call Close, the subscription waits up to CloseTimeout for running handlers. It then commits, leaves the
 // group and closes the channel.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	if err := event.ValidateTopic(topic); err != nil {
+	if err := naming.ValidateTopic(topic); err != nil {
 		return nil, fmt.Errorf("kafka: subscribe: %w", err)
 	}
 	s.mu.Lock()
@@ -166,7 +166,7 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 }
 
 func (s *Subscriber) initialize(topic string) error {
-	if err := event.ValidateTopic(topic); err != nil {
+	if err := naming.ValidateTopic(topic); err != nil {
 		return err
 	}
 	s.mu.Lock()

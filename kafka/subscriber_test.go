@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -121,7 +122,7 @@ func TestUndecodableRecordIsEmittedAsItIs(t *testing.T) {
 		d, _ := event.DeliveryFromContext(msg.Context())
 		require.Error(t, d.Undecodable)
 		require.Equal(t, "k", string(d.Key))
-		require.Equal(t, event.DeriveID(d, msg.Payload), msg.Metadata[event.IDKey])
+		require.Equal(t, header.DeriveID(d, msg.Payload), msg.Metadata[event.IDKey])
 		if expected == "garbage" {
 			require.Equal(t, message.Metadata{"text": "x", event.IDKey: msg.Metadata[event.IDKey]}, msg.Metadata)
 		}

@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -97,7 +97,7 @@ func (r RefillRequest) replacesRows() bool { return r.Skipped || r.Handled }
 // Validate returns an error that names every invalid field. It does not check By.
 func (r RefillRequest) Validate() error {
 	r.setDefaults()
-	errs := []error{roster.ValidateConsumer(r.Consumer), event.ValidateTopic(r.Topic)}
+	errs := []error{roster.ValidateConsumer(r.Consumer), naming.ValidateTopic(r.Topic)}
 	for _, o := range r.Ranges {
 		if o.Partition < 0 || o.From < 0 || o.To < o.From {
 			errs = append(errs, fmt.Errorf("Ranges: partition %d from %d to %d is no range of offsets", o.Partition, o.From, o.To))

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
@@ -24,7 +24,7 @@ func (r RefillRequest) validateHandled() error {
 		errs = append(errs, errors.New("Handled selects events by the time of their effect, so it cannot be combined with offsets, skips, findings or a rebuild"))
 	}
 	for _, id := range r.EventIDs {
-		if err := event.ValidateID(id); err != nil {
+		if err := naming.ValidateID(id); err != nil {
 			errs = append(errs, fmt.Errorf("EventIDs: %w", err))
 		}
 	}

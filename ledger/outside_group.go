@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
@@ -40,7 +40,7 @@ func (c Config) validateReaders() error {
 			errs = append(errs, fmt.Errorf("Readers: the name %q is empty, no text or taken, or it has no Topics", r.Name))
 		}
 		for _, topic := range r.Topics {
-			if err := event.ValidateTopic(topic); err != nil {
+			if err := naming.ValidateTopic(topic); err != nil {
 				errs = append(errs, fmt.Errorf("Readers: %q: %w", r.Name, err))
 			}
 		}

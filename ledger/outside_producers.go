@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -53,7 +54,7 @@ func (list producers) validate() error {
 			}
 		}
 		for _, topic := range p.Topics {
-			if err := event.ValidateTopic(topic); err != nil {
+			if err := naming.ValidateTopic(topic); err != nil {
 				errs = append(errs, fmt.Errorf("Producers: %q: %w", p.Name, err))
 			}
 		}

@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/outboxrouter"
 	"github.com/millrace-go/millrace/internal/offsets"
 )
@@ -142,9 +144,9 @@ func idsOf(k *kgo.Record) []string {
 	ids := []string{cmp.Or(own, headerOf(k, wkafka.UUIDHeaderKey)), headerOf(k, event.OriginalIDKey)}
 	if own == "" {
 		ids = append(ids, outboxrouter.ID(k.Topic, headerOf(k, outboxrouter.IDHeader)),
-			event.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
+			header.DeriveID(event.Delivery{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Timestamp: k.Timestamp}, k.Value))
 	}
-	return slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })
+	return slices.DeleteFunc(ids, func(id string) bool { return naming.ValidateID(id) != nil })
 }
 
 func (t *trail) doubtfulIDs() []string {

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
@@ -203,7 +204,7 @@ func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (recorded
 
 func newRecord(p *partition, k *kgo.Record) record {
 	rec := record{in: p, offset: k.Offset, timestamp: k.Timestamp.UnixMilli(), key: text(k.Key), hash: sha256.Sum256(k.Value), tombstone: k.Value == nil}
-	if id := headerOf(k, event.IDKey); event.ValidateID(id) == nil {
+	if id := headerOf(k, event.IDKey); naming.ValidateID(id) == nil {
 		rec.eventID = id
 	}
 	if version, err := strconv.ParseInt(headerOf(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {

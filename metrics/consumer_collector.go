@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 )
 
@@ -131,7 +132,7 @@ func (c *ConsumerCollector) Disposed(consumer string, msg *message.Message, d in
 
 // nameCrash keeps one series for each consumer, so event ids cannot add series without limit.
 func (c *ConsumerCollector) nameCrash(consumer, id string) {
-	if event.ValidateID(id) != nil {
+	if naming.ValidateID(id) != nil {
 		id = other
 	}
 	c.mu.Lock()

@@ -22,6 +22,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -331,7 +332,7 @@ func TestTheUUIDIdentifiesAnEventOnlyWithIDFromUUID(t *testing.T) {
 		d := event.Delivery{Topic: "orders", Offset: offset}
 		msg := message.NewMessageWithContext(event.ContextWithDelivery(t.Context(), d), uuid, nil)
 		if derived {
-			msg.Metadata.Set(event.IDKey, event.DeriveID(d, nil))
+			msg.Metadata.Set(event.IDKey, header.DeriveID(d, nil))
 		}
 		return msg
 	}

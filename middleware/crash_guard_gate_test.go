@@ -21,6 +21,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
@@ -127,7 +128,7 @@ func TestKillsAfterAGracePeriodNeverCount(t *testing.T) {
 	t.Parallel()
 	if dsn := os.Getenv(childVariable); dsn != "" {
 		r, stopping := &rig{t: t, db: testkit.Open(t, "pgx", dsn)}, make(chan struct{})
-		consumeAll(event.ContextWithStopping(t.Context(), stopping), t, r.db, 1, func(msg *message.Message) error {
+		consumeAll(stopsignal.With(t.Context(), stopping), t, r.db, 1, func(msg *message.Message) error {
 			close(stopping)
 			grace := time.Now().Add(2 * time.Second)
 			for r.count("select count(process) from millrace.inbox_suspect") > 0 && time.Now().Before(grace) {

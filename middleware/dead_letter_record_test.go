@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -79,7 +80,7 @@ func TestStrangeMetadataCannotKeepAnEventFromBecomingADeadLetter(t *testing.T) {
 	require.Len(t, r.dead(), 14)
 	require.Len(t, r.published(), 14)
 	for _, row := range r.published() {
-		require.NoError(t, event.ValidateID(row.id))
+		require.NoError(t, naming.ValidateID(row.id))
 	}
 }
 
@@ -144,7 +145,7 @@ func TestDeadLettersAlwaysHaveATopicKafkaAccepts(t *testing.T) {
 	}
 	distinct := map[string]bool{}
 	for _, topic := range published.topics {
-		require.NoError(t, event.ValidateTopic(topic))
+		require.NoError(t, naming.ValidateTopic(topic))
 		distinct[topic] = true
 	}
 	require.Len(t, distinct, len(topics))

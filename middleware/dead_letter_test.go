@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -277,7 +278,7 @@ func TestWithoutADatabaseDeadLettersGoToAnyPublisher(t *testing.T) {
 	require.Nil(t, record.Payload)
 	require.Equal(t, "dlq:projection:e-1:1", record.UUID)
 	require.Equal(t, "4711", record.Metadata[event.PartitionKeyKey])
-	require.NoError(t, event.ValidateTopic(published.topics[0]))
+	require.NoError(t, naming.ValidateTopic(published.topics[0]))
 
 	published.err = errors.New("broker away")
 	_, err = handle(msg)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -122,7 +123,7 @@ func TestIDsOfReturnedMessagesAreTheSameForTheSameInput(t *testing.T) {
 			})(event.New("order.paid", nil, event.WithID("e-1")))
 		require.NoError(t, err)
 		for _, msg := range out.messages {
-			require.NoError(t, event.ValidateID(msg.Metadata[event.IDKey]))
+			require.NoError(t, naming.ValidateID(msg.Metadata[event.IDKey]))
 			ids[msg.Metadata[event.IDKey]] = true
 		}
 	}

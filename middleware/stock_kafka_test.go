@@ -13,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -75,7 +76,7 @@ func TestRecordsOfAPlainProducerThroughTheStockSubscriberAreNotOneEvent(t *testi
 	require.Equal(testkit.Promise(t), 2, r.effects())
 	require.Equal(t, 3, r.count("select count(distinct kafka_offset) from millrace.inbox where event_id like 'derived:%' and topic = $1 and record_time is not null", topic))
 	for _, record := range testkit.ReadTopic(t, topic) {
-		id := event.DeriveID(event.Delivery{Topic: topic, Partition: 1, Offset: record.Offset, Timestamp: record.Timestamp}, record.Value)
+		id := header.DeriveID(event.Delivery{Topic: topic, Partition: 1, Offset: record.Offset, Timestamp: record.Timestamp}, record.Value)
 		require.Equal(t, 1, r.count("select count(*) from millrace.inbox where event_id = $1 and kafka_partition = 1 and kafka_offset = $2", id, record.Offset))
 	}
 	dead := r.dead()

@@ -7,7 +7,7 @@ import (
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -20,7 +20,7 @@ func TestTheOutboxTakesTheSameTopicsAsGoUnderEachCollation(t *testing.T) {
 	}
 	var valid []string
 	for _, topic := range topics {
-		if event.ValidateTopic(topic) == nil {
+		if naming.ValidateTopic(topic) == nil {
 			valid = append(valid, topic)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
@@ -39,7 +40,7 @@ func (e Edit) Validate() error {
 		errs = append(errs, errors.New("neither Topic nor Metadata is given"))
 	}
 	if e.Topic != "" {
-		errs = append(errs, event.ValidateTopic(e.Topic))
+		errs = append(errs, naming.ValidateTopic(e.Topic))
 	}
 	for _, key := range slices.Sorted(maps.Keys(e.Metadata)) {
 		value := e.Metadata[key]

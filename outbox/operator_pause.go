@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -38,7 +38,7 @@ func (p Pause) Validate() error {
 		errs = append(errs, errors.New("set either Topic, or AggregateType and AggregateID"))
 	}
 	if p.Topic != "" {
-		errs = append(errs, event.ValidateTopic(p.Topic))
+		errs = append(errs, naming.ValidateTopic(p.Topic))
 	}
 	for _, s := range []string{p.AggregateType, p.AggregateID} {
 		if len(s) > maxColumnLength || !postgres.IsText(s) {

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -97,7 +97,7 @@ var ErrConfirmed = errors.New("confirmed already, or never sent to")
 //
 // It returns ErrConfirmed if there is nothing to confirm. A dry run only checks whether the call would succeed.
 func (o *Operator) ConfirmPartitions(ctx context.Context, topic string, partitions int32, reason string, dryRun bool) error {
-	err := event.ValidateTopic(topic)
+	err := naming.ValidateTopic(topic)
 	if partitions < 1 {
 		err = errors.Join(err, fmt.Errorf("partitions %d is not positive", partitions))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -128,7 +129,7 @@ func (t Tables) lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome
 	if err != nil {
 		return Outcome{}, err
 	}
-	if err := event.ValidateID(eventID); err != nil {
+	if err := naming.ValidateID(eventID); err != nil {
 		return Outcome{}, event.Permanent(err)
 	}
 	var o Outcome

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
@@ -75,7 +76,7 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 
 // Move gives a waiting timer another time, in the transaction of ctx. It returns false if there is no such timer, like Cancel.
 func (p *ContextPublisher) Move(ctx context.Context, topic, eventType, key string, to time.Time) (inTime bool, err error) {
-	table, err := p.timers(ctx, event.ValidateTopic(topic), checkTimerKey(key), checkTimerTime(to))
+	table, err := p.timers(ctx, naming.ValidateTopic(topic), checkTimerKey(key), checkTimerTime(to))
 	if err == nil {
 		inTime, err = table.Move(ctx, topic, eventType, key, to)
 	}
@@ -91,7 +92,7 @@ func (p *ContextPublisher) Move(ctx context.Context, topic, eventType, key strin
 // If the timer is firing, Cancel waits for the outcome. Above read committed, a timer that has fired since the transaction began is
 // a serialization failure; repeat the transaction, as JoinTx does.
 func (p *ContextPublisher) Cancel(ctx context.Context, topic, eventType, key string) (inTime bool, err error) {
-	table, err := p.timers(ctx, event.ValidateTopic(topic), checkTimerKey(key))
+	table, err := p.timers(ctx, naming.ValidateTopic(topic), checkTimerKey(key))
 	if err == nil {
 		inTime, err = table.Cancel(ctx, topic, eventType, key)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -57,7 +57,7 @@ type ForgottenTopic struct {
 // outbox. It returns ErrNoTopic, and unless Override is set, ErrTopicInUse with the counts.
 func (c *Cleaner) ForgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (ForgottenTopic, error) {
 	var counted ForgottenTopic
-	err := errors.Join(event.ValidateTopic(topic), by.Validate())
+	err := errors.Join(naming.ValidateTopic(topic), by.Validate())
 	if err == nil {
 		counted, err = postgres.Attend(ctx, func(ctx context.Context) (ForgottenTopic, error) { return c.forgetTopic(ctx, topic, config, by) }, c.db)
 	}

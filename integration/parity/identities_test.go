@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -165,7 +166,7 @@ var identities = []scenario{
 	},
 	{
 		name: "id-too-long",
-		play: func(r *run) { r.deliver(record("a", event.IDKey, strings.Repeat("x", event.MaxIDLength+1))) },
+		play: func(r *run) { r.deliver(record("a", event.IDKey, strings.Repeat("x", naming.MaxIDLength+1))) },
 		want: []line{
 			see("inbox", "derived(record 1) dead attempts=1 deaths=1 undecodable"),
 			see("outbox", "dlq:id-too-long:derived(record 1):1 undecodable attempts=1"),

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/pipeline"
@@ -41,7 +42,7 @@ func (k kafkaTopic) send(records ...*kgo.Record) {
 	require.NoError(r.t, k.client.Flush(r.t.Context()))
 	require.NoError(r.t, written.Err())
 	for _, rec := range records {
-		id := event.DeriveID(event.Delivery{Topic: r.topic, Offset: rec.Offset, Timestamp: rec.Timestamp}, rec.Value)
+		id := header.DeriveID(event.Delivery{Topic: r.topic, Offset: rec.Offset, Timestamp: rec.Timestamp}, rec.Value)
 		r.names = append(r.names, id, fmt.Sprintf("derived(record %d)", rec.Offset-r.skipped+1))
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -188,7 +189,7 @@ func eventID(r *kgo.Record) string {
 		return ""
 	}
 	id := string(r.Headers[n].Value)
-	if event.ValidateID(id) != nil {
+	if naming.ValidateID(id) != nil {
 		return ""
 	}
 	return id

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -47,7 +48,7 @@ func TestWithoutParkAStopFailsNoReplay(t *testing.T) {
 	t.Parallel()
 	w, stopping := newWatched(t), make(chan struct{})
 	replay := w.replayed()
-	replay.SetContext(event.ContextWithStopping(replay.Context(), stopping))
+	replay.SetContext(stopsignal.With(replay.Context(), stopping))
 	require.Equal(t, nack, w.deliver(replay, func(sent *message.Message) {
 		close(stopping)
 		sent.Nack()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/repetition"
@@ -159,7 +160,7 @@ func TestEveryWayInWhichADeliveryEnds(t *testing.T) {
 				require.NoError(s.t, err)
 				stopping := make(chan struct{})
 				close(stopping)
-				return answerOf(consumer, record(event.ContextWithStopping(s.t.Context(), stopping), "e1", "{}"))
+				return answerOf(consumer, record(stopsignal.With(s.t.Context(), stopping), "e1", "{}"))
 			},
 			ending{answer: nack},
 		},

@@ -24,6 +24,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/gather"
@@ -158,7 +159,7 @@ func (s *skips) withoutPresumed(ctx context.Context, events []roster.Unrouted) [
 
 // noteSkipped logs each type once, because a misspelt Type would otherwise lose events without a trace.
 func (s *skips) noteSkipped(name string) {
-	name = name[:min(len(name), event.MaxIDLength)]
+	name = name[:min(len(name), naming.MaxIDLength)]
 	s.mu.Lock()
 	first := !s.skipped[name] && len(s.skipped) < maxLoggedTypes
 	if first {

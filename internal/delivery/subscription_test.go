@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
 	"github.com/millrace-go/millrace/internal/delivery/secondstage"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -93,7 +94,7 @@ func TestASubscriptionKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
 	idAtTheRouter := func(random bool) (id string) {
 		msg := record(t.Context(), "a-uuid", "{}")
 		place, _ := event.DeliveryFromContext(msg.Context())
-		msg.Metadata[event.IDKey] = event.DeriveID(place, msg.Payload)
+		msg.Metadata[event.IDKey] = header.DeriveID(place, msg.Payload)
 		if random {
 			msg.Metadata[event.UUIDKey] = msg.UUID
 		}

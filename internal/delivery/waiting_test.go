@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/consumer/pause"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -67,7 +68,7 @@ func TestAPauseOrAStopHoldsTheEventsThatWaitForTheirTurn(t *testing.T) {
 			config := s.batching(2) // one handler at a time
 			stop, release := make(chan struct{}), make(chan struct{})
 			var begun atomic.Int32
-			answers := handleAll(event.ContextWithStopping(t.Context(), stop), t, config, numbered("e", events), func(*message.Message) error {
+			answers := handleAll(stopsignal.With(t.Context(), stop), t, config, numbered("e", events), func(*message.Message) error {
 				begun.Add(1)
 				<-release
 				return nil

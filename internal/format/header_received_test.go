@@ -13,7 +13,7 @@ import (
 func TestAnIDCountsAsReceivedOnlyIfNoCallerHasChosenIt(t *testing.T) {
 	for id, received := range map[string]bool{
 		header.AssignID(): true,
-		event.DeriveID(event.Delivery{Topic: "orders"}, nil): true,
+		header.DeriveID(event.Delivery{Topic: "orders"}, nil): true,
 		"":                                     false,
 		"derived:order-7":                      false,
 		"0123456789abcdef0123456789abcdef":     false,
@@ -39,7 +39,7 @@ func TestAChosenIDCountsAsReceivedUntilTheHandlerReplacesIt(t *testing.T) {
 
 func TestADerivedIDThatAProducerPassesOnIsItsOwn(t *testing.T) {
 	first, next := event.Delivery{Topic: "orders"}, event.Delivery{Topic: "invoices"}
-	id := event.DeriveID(first, nil)
+	id := header.DeriveID(first, nil)
 	require.False(t, header.IsOwnID(id, first, nil))
 	require.True(t, header.IsOwnID(id, next, nil))
 }

@@ -9,13 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/outboxrouter"
 )
 
 func described(key, value string, headers message.Metadata) (*message.Message, event.Delivery) {
 	d := event.Delivery{Topic: "outbox.event.order", Key: []byte(key)}
 	msg := message.NewMessage("", []byte(value))
-	msg.Metadata[event.IDKey] = event.DeriveID(d, msg.Payload)
+	msg.Metadata[event.IDKey] = header.DeriveID(d, msg.Payload)
 	maps.Copy(msg.Metadata, headers)
 	outboxrouter.Describe(msg, d)
 	return msg, d
@@ -66,7 +68,7 @@ func TestOtherRecordsAreKept(t *testing.T) {
 func TestIDsOfDifferentTablesStayDifferent(t *testing.T) {
 	require.Equal(t, "orders:17", outboxrouter.ID("orders", "17"))
 	require.Equal(t, "01ARZ3NDEKTSV4RRFFQ69G5FAV", outboxrouter.ID("orders", "01ARZ3NDEKTSV4RRFFQ69G5FAV"))
-	long := strings.Repeat("x", event.MaxIDLength)
+	long := strings.Repeat("x", naming.MaxIDLength)
 	require.NotEqual(t, outboxrouter.ID("orders", long+"a"), outboxrouter.ID("orders", long+"b"))
 }
 
@@ -75,7 +77,7 @@ func FuzzDescribingGivesAValidIDAndHappensOnce(f *testing.F) {
 	f.Add("17", "", `{"payload":"[]","type":"a"}`)
 	f.Fuzz(func(t *testing.T, id, key, value string) {
 		msg, d := described(key, value, message.Metadata{"id": id})
-		require.NoError(t, event.ValidateID(msg.Metadata[event.IDKey]))
+		require.NoError(t, naming.ValidateID(msg.Metadata[event.IDKey]))
 		again := msg.Copy()
 		outboxrouter.Describe(again, d)
 		require.True(t, msg.Equals(again))

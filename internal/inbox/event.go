@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -71,7 +72,7 @@ func (e Event) Validate() error {
 	if err := roster.ValidateConsumer(e.Consumer); err != nil {
 		errs = append(errs, err)
 	}
-	if err := event.ValidateID(e.ID); err != nil {
+	if err := naming.ValidateID(e.ID); err != nil {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/outage"
@@ -91,9 +92,9 @@ func (s *decoding) storeDecoded(raw claimed, d event.Delivery, msg *message.Mess
 	// setting can change. So if the record was delivered again meanwhile, its row may have either id. otherID is the one that e lacks.
 	otherID := msg.UUID
 	if otherID == e.ID {
-		otherID = event.DeriveID(d, msg.Payload)
+		otherID = header.DeriveID(d, msg.Payload)
 	}
-	if event.ValidateID(e.ID) != nil {
+	if naming.ValidateID(e.ID) != nil {
 		e.ID = raw.id
 	}
 	// If no producer has chosen the id, two different events may share it, and even their payload. An existing row then counts as this
@@ -109,7 +110,7 @@ func (s *decoding) storeDecoded(raw claimed, d event.Delivery, msg *message.Mess
 			return err
 		}
 		// Settle sets e.ascii for another try, after the database's encoding has refused a character. It may have been in otherID.
-		unusable := e.ascii || event.ValidateID(otherID) != nil
+		unusable := e.ascii || naming.ValidateID(otherID) != nil
 		if unusable || otherID == raw.id {
 			otherID = ""
 		}

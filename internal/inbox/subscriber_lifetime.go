@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -31,7 +31,7 @@ type lifetime struct {
 func newLifetime(ctx context.Context, closeTimeout time.Duration) (_ lifetime, end func()) {
 	// A router cancels ctx as soon as it starts to close, but running handlers must still be able to finish. They can see that a
 	// shutdown has begun.
-	handling, cutOff := context.WithCancel(event.ContextWithStopping(context.WithoutCancel(ctx), ctx.Done()))
+	handling, cutOff := context.WithCancel(stopsignal.With(context.WithoutCancel(ctx), ctx.Done()))
 	statements, endStatements := postgres.Outlast(ctx, closeTimeout+postgres.LastWords)
 	l := lifetime{closeTimeout: closeTimeout, running: ctx, handling: handling, cutOff: cutOff, statements: statements}
 	return l, func() {

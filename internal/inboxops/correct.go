@@ -19,6 +19,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -64,13 +65,13 @@ type Correction struct {
 func (c Correction) Validate() error {
 	var errs []error
 	if c.NewID != "" {
-		errs = append(errs, event.ValidateID(c.NewID))
+		errs = append(errs, naming.ValidateID(c.NewID))
 	}
 	if c.NewID == c.EventID && c.NewID != "" {
 		errs = append(errs, errors.New("NewID is the original's"))
 	}
 	if c.Topic != "" {
-		errs = append(errs, event.ValidateTopic(c.Topic))
+		errs = append(errs, naming.ValidateTopic(c.Topic))
 	}
 	if c.Validator != nil {
 		if err := c.Validator.Validate(c.Payload); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -41,7 +42,7 @@ type Skips struct {
 
 // Validate returns an error that names every invalid field.
 func (k Skips) Validate() error {
-	errs := []error{roster.ValidateConsumer(k.Consumer), event.ValidateTopic(k.Topic)}
+	errs := []error{roster.ValidateConsumer(k.Consumer), naming.ValidateTopic(k.Topic)}
 	if !postgres.IsText(k.Type) {
 		errs = append(errs, fmt.Errorf("%w: type %q has a NUL byte or invalid UTF-8", event.ErrInvalid, k.Type))
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/stopsignal"
 	"github.com/millrace-go/millrace/internal/transport"
 )
 
@@ -181,7 +181,7 @@ func TestAShutdownEndsTheWaitBehindARunningHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		permit, stopping := reading(), make(chan struct{})
 		begin(t.Context(), permit, true)
-		waiting := begin(event.ContextWithStopping(t.Context(), stopping), permit, false)
+		waiting := begin(stopsignal.With(t.Context(), stopping), permit, false)
 		close(stopping)
 		require.False(t, waiting.waits())
 		require.Nil(t, <-waiting.answer)

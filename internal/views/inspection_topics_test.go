@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/inspection"
 	"github.com/millrace-go/millrace/kafka"
@@ -27,7 +28,7 @@ func plainRecord(topic, uuid, payload string) *kgo.Record {
 }
 
 func firstStageID(r *kgo.Record) string {
-	return event.DeriveID(event.Delivery{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp}, r.Value)
+	return header.DeriveID(event.Delivery{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp}, r.Value)
 }
 
 // receive stores the row of a record that was sent. Only a failed event keeps its content.

@@ -14,7 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -97,7 +97,7 @@ func (p *Process) logSkips(ctx context.Context, subscriptions []Entry) {
 
 // storedType returns a type as the tables name it: as text, and of limited length.
 func storedType(name string) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(name[:min(len(name), event.MaxIDLength)], "?"), "\x00", "?")
+	return strings.ReplaceAll(strings.ToValidUTF8(name[:min(len(name), naming.MaxIDLength)], "?"), "\x00", "?")
 }
 
 // NoHandler is the column stack of an event that has failed before any handler had it: it had no route, and middleware has failed.

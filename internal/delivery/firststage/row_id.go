@@ -75,7 +75,7 @@ func (r *rowID) choose(d *delivery.Delivery, table *inboxTable) {
 	}
 	needsOffset := r.mayRepeat && e.HasDelivery && !d.HasDerivedID() // a derived id contains the offset already
 	if needsOffset {
-		r.key.id = event.DeriveID(e.Delivery, e.Payload)
+		r.key.id = header.DeriveID(e.Delivery, e.Payload)
 	}
 }
 
@@ -95,7 +95,7 @@ func (r *rowID) useSpare() {
 	case !r.mayRepeat: // id, topic and payload identify the event
 		r.spare = header.SpareID(e.ID, e.Delivery.Topic, e.Payload)
 	case e.HasDelivery: // only the offset identifies the event
-		r.spare = event.DeriveID(e.Delivery, e.Payload)
+		r.spare = header.DeriveID(e.Delivery, e.Payload)
 	default: // without an offset, no duplicate is certain, so the id is random
 		r.spare = header.DerivedPrefix + header.Digest(uuid.NewString())
 	}

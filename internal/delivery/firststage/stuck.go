@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/stucknote"
@@ -152,14 +153,14 @@ func (s *stuckRuns) find(now time.Time) (found map[string]noted, long []logkeys.
 func (r *run) note(state string, age time.Duration) *stucknote.Note {
 	note := &stucknote.Note{
 		EventID:       r.keys.ID,
-		UUID:          delivery.Escape(r.keys.UUID, event.MaxIDLength),
+		UUID:          delivery.Escape(r.keys.UUID, naming.MaxIDLength),
 		State:         state,
 		AgeMS:         age.Milliseconds(),
 		LastError:     r.lastError,
 		PayloadHash:   slices.Clone(r.payloadHash[:]),
 		AggregateHash: external.AggregateHash(r.keys.AggregateType, r.keys.AggregateID),
 	}
-	if event.ValidateID(r.sentID) == nil {
+	if naming.ValidateID(r.sentID) == nil {
 		note.SentID = r.sentID
 	}
 	if r.located {

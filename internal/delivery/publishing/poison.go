@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -69,7 +70,7 @@ func markedOriginal(d *draft) string {
 	if header.WasPoisoned(d.Metadata) { // the first copy has no link yet, and still has the original's event_id
 		original = cmp.Or(original, d.id())
 	}
-	if original == "" || event.ValidateID(original) != nil || !postgres.IsText(d.id()) || delivery.DeadLetterPrefix(d.Metadata) != "" {
+	if original == "" || naming.ValidateID(original) != nil || !postgres.IsText(d.id()) || delivery.DeadLetterPrefix(d.Metadata) != "" {
 		return ""
 	}
 	return original

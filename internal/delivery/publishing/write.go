@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -114,7 +115,7 @@ func (p *Publisher) identify(topic string, d *draft) {
 		// record.
 		d.renew()
 	default:
-		if err := event.ValidateID(d.id()); err != nil {
+		if err := naming.ValidateID(d.id()); err != nil {
 			p.replaceID(topic, d, err)
 		}
 	}
@@ -149,7 +150,7 @@ func (p *Publisher) replaceID(topic string, d *draft, reason error) {
 	d.Metadata[chosenIDKey] = refused
 	p.replaced.Do(func() {
 		p.logger.Error("An event gets a new event_id; later cases are not logged", reason,
-			watermill.LogFields{"topic": topic, chosenIDKey: fmt.Sprintf("%.*q", event.MaxIDLength, refused)})
+			watermill.LogFields{"topic": topic, chosenIDKey: fmt.Sprintf("%.*q", naming.MaxIDLength, refused)})
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
 // CQRSNameKey is where the marshalers of Watermill's cqrs put the type.
@@ -31,7 +32,7 @@ type Route struct {
 }
 
 func (r *Route) validate() error {
-	if err := cmp.Or(r.Invalid, event.ValidateTopic(r.Topic)); err != nil {
+	if err := cmp.Or(r.Invalid, naming.ValidateTopic(r.Topic)); err != nil {
 		return err
 	}
 	if r.Handler == nil {

@@ -100,7 +100,7 @@ func (r *firstStageRows) find(ctx context.Context, payload []byte) (id string, e
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
 	record.Topic = r.topic // watermill-kafka's subscriber leaves that to the router
-	id = event.DeriveID(record, payload)
+	id = header.DeriveID(record, payload)
 	// Without an assignment, nothing would show when an end is outdated, so none is remembered.
 	mayRemember := assignment != nil
 	var found, hasAny bool

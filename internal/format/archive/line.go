@@ -61,14 +61,14 @@ func (l Line) member(key string) any {
 
 // Erased reports whether the line has lost its content. The mark is an object, which no program can decode as metadata and send.
 func (l Line) Erased() bool {
-	_, marked := l.member(event.ErasedKey).(map[string]any)
+	_, marked := l.member(header.ErasedKey).(map[string]any)
 	return marked
 }
 
 // Hash returns the SHA-256 of the payload, which an erased event keeps. It returns nil for a tombstone.
 func (l Line) Hash() (*string, error) {
 	if l.Payload == nil {
-		mark, _ := l.member(event.ErasedKey).(map[string]any)
+		mark, _ := l.member(header.ErasedKey).(map[string]any)
 		if hash, ok := mark["sha256"].(string); ok {
 			return &hash, nil
 		}
@@ -91,7 +91,7 @@ func Erase(line []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	metadata := map[string]any{event.ErasedKey: map[string]*string{"sha256": hash}}
+	metadata := map[string]any{header.ErasedKey: map[string]*string{"sha256": hash}}
 	for _, key := range KeptKeys {
 		if text, ok := l.member(key).(string); ok {
 			metadata[key] = text

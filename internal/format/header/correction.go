@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
 // CorrectionKey holds a Correction as JSON. event.CorrectsIDKey alone does not prove that a message is an operator's correction: a
@@ -27,7 +28,7 @@ type Original struct {
 }
 
 func (o Original) isInvalid() bool {
-	return event.ValidateID(o.EventID) != nil || event.ValidateID(o.Row) != nil || event.ValidateTopic(o.Topic) != nil || len(o.PayloadHash) == 0
+	return naming.ValidateID(o.EventID) != nil || naming.ValidateID(o.Row) != nil || naming.ValidateTopic(o.Topic) != nil || len(o.PayloadHash) == 0
 }
 
 // CorrectionOf returns the Correction of a message with this metadata, and false if the message is no correction.
@@ -37,7 +38,7 @@ func CorrectionOf(metadata map[string]string) (Correction, bool) {
 		return Correction{}, false
 	}
 	var c Correction
-	isOwn := json.Unmarshal([]byte(text), &c) == nil && c.ID == metadata[event.IDKey] && event.ValidateID(c.ID) == nil
+	isOwn := json.Unmarshal([]byte(text), &c) == nil && c.ID == metadata[event.IDKey] && naming.ValidateID(c.ID) == nil
 	if !isOwn || len(c.Originals) == 0 || slices.ContainsFunc(c.Originals, Original.isInvalid) {
 		return Correction{}, false
 	}

@@ -3,7 +3,7 @@ package header
 import (
 	"strings"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -24,7 +24,7 @@ const (
 // DeadLetterTopic returns the default topic for the dead-letter records of source. The name must be valid in Kafka, or a dead letter
 // could never be written.
 func DeadLetterTopic(source string) string {
-	if topic := source + DeadLetterSuffix; source != "" && event.ValidateTopic(topic) == nil {
+	if topic := source + DeadLetterSuffix; source != "" && naming.ValidateTopic(topic) == nil {
 		return topic
 	}
 	legal := strings.Map(func(r rune) rune {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
 // DerivedPrefix begins each id that a consumer derives from a record.
@@ -12,7 +13,7 @@ const DerivedPrefix = "derived:"
 
 // IsOwnID reports whether id is an event_id that the producer has set. Package kafka derives an id for a record without one.
 func IsOwnID(id string, d event.Delivery, payload []byte) bool {
-	derived := strings.HasPrefix(id, DerivedPrefix) && id == event.DeriveID(d, payload) // the prefix spares most events the hash
+	derived := strings.HasPrefix(id, DerivedPrefix) && id == DeriveID(d, payload) // the prefix spares most events the hash
 	return id != "" && !derived
 }
 
@@ -22,7 +23,7 @@ const PoisonedConsumerKey = "consumer_poisoned"
 // IsDeadLetterRecord reports whether the metadata is that of a dead-letter record.
 func IsDeadLetterRecord(metadata map[string]string) bool {
 	id := metadata[event.IDKey]
-	return metadata[event.OriginalIDKey] != "" && strings.HasPrefix(id, DeadLetterPrefixOf(metadata[PoisonedConsumerKey])) && event.ValidateID(id) == nil
+	return metadata[event.OriginalIDKey] != "" && strings.HasPrefix(id, DeadLetterPrefixOf(metadata[PoisonedConsumerKey])) && naming.ValidateID(id) == nil
 }
 
 // MayShareID reports whether another record with the same id and payload can be another event. That is so if no producer has chosen
@@ -54,3 +55,6 @@ func Others(ctx context.Context) string {
 	encoded, _ := ctx.Value(othersKey{}).(string)
 	return encoded
 }
+
+// ErasedKey marks the stored metadata of an event whose content was removed by package erasure. It is never sent.
+const ErasedKey = "millrace_erased"

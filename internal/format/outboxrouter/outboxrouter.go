@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -68,7 +69,7 @@ func ID(topic, value string) string {
 	if strings.Trim(id, "0123456789") == "" {
 		id = topic + ":" + id
 	}
-	if event.ValidateID(id) != nil {
+	if naming.ValidateID(id) != nil {
 		hash := sha256.Sum256([]byte(id))
 		return "debezium:" + hex.EncodeToString(hash[:16])
 	}

@@ -153,10 +153,10 @@ func (s *Event) Erased() (metadata message.Metadata, erased bool) {
 	if s.Payload != nil || json.Unmarshal(s.Metadata, &members) != nil {
 		return nil, false
 	}
-	if _, erased = members[event.ErasedKey].(map[string]any); !erased {
+	if _, erased = members[header.ErasedKey].(map[string]any); !erased {
 		return nil, false
 	}
-	metadata = message.Metadata{event.ErasedKey: "true"}
+	metadata = message.Metadata{header.ErasedKey: "true"}
 	s.spell(metadata)
 	for key, value := range members {
 		if text, ok := value.(string); ok {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
@@ -79,7 +80,7 @@ func readTail(ctx context.Context, model *kgo.Client, topic string, commits map[
 
 func (t *tail) note(r *kgo.Record) {
 	for _, h := range r.Headers {
-		if h.Key == event.IDKey && event.ValidateID(string(h.Value)) == nil {
+		if h.Key == event.IDKey && naming.ValidateID(string(h.Value)) == nil {
 			t.ids = append(t.ids, string(h.Value))
 			return
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -50,7 +50,7 @@ func TestADatabaseIsDroppedUnderOpenTransactions(t *testing.T) {
 
 func TestReadTopicReturnsEveryRecordOfEveryPartition(t *testing.T) {
 	topic := testkit.Topic(t, 3)
-	require.NoError(t, event.ValidateTopic(topic))
+	require.NoError(t, naming.ValidateTopic(topic))
 	require.Empty(t, testkit.ReadTopic(t, topic))
 
 	produce(t, testkit.Kafka(t), topic, 0, "a", "b")
@@ -81,7 +81,7 @@ func TestNamesAreFreshAndLegalWhateverTheTestIsCalled(t *testing.T) {
 	t.Run("ä / name \"with\" everything, longer than what PostgreSQL and Kafka would take as an identifier", func(t *testing.T) {
 		group := testkit.Group(t)
 		require.NotEqual(t, group, testkit.Group(t))
-		require.NoError(t, event.ValidateTopic(group))
+		require.NoError(t, naming.ValidateTopic(group))
 		require.NoError(t, testkit.DB(t).Ping())
 	})
 }

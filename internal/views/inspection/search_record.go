@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/outboxrouter"
@@ -85,8 +86,8 @@ func (f Filter) selects(msg *message.Message, d event.Delivery) bool {
 
 // newMatch tries the ids that the doc comment of package delivery lists.
 func newMatch(msg *message.Message, d event.Delivery) match {
-	id, derived := msg.Metadata[event.IDKey], event.DeriveID(d, msg.Payload)
-	if event.ValidateID(id) != nil {
+	id, derived := msg.Metadata[event.IDKey], header.DeriveID(d, msg.Payload)
+	if naming.ValidateID(id) != nil {
 		id = ""
 	}
 	named := cmp.Or(id, msg.UUID)
@@ -94,13 +95,13 @@ func newMatch(msg *message.Message, d event.Delivery) match {
 		derived, named, outboxrouter.ID(d.Topic, msg.Metadata[outboxrouter.IDHeader]),
 		header.SpareID(named, d.Topic, msg.Payload), header.MismatchID(named, msg.Payload),
 	}
-	ids = slices.DeleteFunc(ids, func(id string) bool { return event.ValidateID(id) != nil })
+	ids = slices.DeleteFunc(ids, func(id string) bool { return naming.ValidateID(id) != nil })
 	e := Event{
 		ID: derived, Topic: d.Topic, Type: typeOf(msg), Tenant: msg.Metadata[event.TenantKey], At: d.Timestamp, RecordKey: slices.Clone(d.Key),
 		Aggregate: strings.Trim(msg.Metadata[event.AggregateTypeKey]+"/"+msg.Metadata[event.AggregateIDKey], "/"),
 		State:     InTopic, Record: &Record{d.Partition, d.Offset, msg.UUID},
 	}
-	if event.ValidateID(named) == nil {
+	if naming.ValidateID(named) == nil {
 		e.ID = named
 	}
 	if version, err := strconv.ParseInt(msg.Metadata[event.AggregateVersionKey], 10, 64); err == nil {

@@ -264,7 +264,7 @@ func (w *topicWalk) match(r *kgo.Record) (match, bool) {
 	if len(w.wanted) > 0 {
 		name := cmp.Or(msg.UUID, msg.Metadata[event.IDKey])
 		if name == "" && strings.HasPrefix(w.UUIDs[0], header.DerivedPrefix) { // a subscriber makes that id the message's UUID
-			name = event.DeriveID(d, msg.Payload)
+			name = header.DeriveID(d, msg.Payload)
 		}
 		if !w.wanted[name] && !w.wanted[msg.Metadata[event.IDKey]] {
 			return match{}, false

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -301,7 +302,7 @@ func (d *destination) metadata(ctx context.Context) (answer kmsg.MetadataRespons
 
 // ask requests the topic's metadata once. again says whether a retry can help.
 func (d *destination) ask(ctx context.Context) (answer kmsg.MetadataResponseTopic, again bool, err error) {
-	if err := event.ValidateTopic(d.topic); err != nil {
+	if err := naming.ValidateTopic(d.topic); err != nil {
 		return answer, false, event.Permanent(err)
 	}
 	create := d.producer.config.AllowAutoTopicCreation

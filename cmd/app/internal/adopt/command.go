@@ -21,7 +21,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
@@ -139,7 +139,7 @@ func (f *flags) check(cmd *cobra.Command, changes bool) error {
 	}
 	f.topics, f.poisonTopics = union(f.topics), union(f.poisonTopics)
 	for _, topic := range slices.Concat(f.topics, f.poisonTopics, f.include, f.only, f.rules.topics()) {
-		errs = append(errs, event.ValidateTopic(topic))
+		errs = append(errs, naming.ValidateTopic(topic))
 	}
 	foreign, remedy := []string{"group", "handler", "poison-topic"}, "needs --consumer"
 	if f.consumer != "" {

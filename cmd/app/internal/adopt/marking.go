@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	poisonview "github.com/millrace-go/millrace/internal/views/poison"
@@ -70,7 +71,7 @@ type identity struct {
 
 func identityOf(r *kgo.Record) identity {
 	id := cmp.Or(broker.Header(r, event.IDKey), broker.Header(r, wkafka.UUIDHeaderKey))
-	if event.ValidateID(id) != nil {
+	if naming.ValidateID(id) != nil {
 		id = ""
 	}
 	return identity{id, sha256.Sum256(r.Value)}
@@ -89,7 +90,7 @@ func marksOf(r *kgo.Record, is identity) (marks []mark) {
 		marks = append(marks, mark{is.id, r.Partition, r.Offset, is.hash[:]})
 	}
 	if is.id == "" || broker.Header(r, event.IDKey) == "" {
-		marks = append(marks, mark{event.DeriveID(delivery(r), r.Value), r.Partition, r.Offset, is.hash[:]})
+		marks = append(marks, mark{header.DeriveID(delivery(r), r.Value), r.Partition, r.Offset, is.hash[:]})
 	}
 	return marks
 }
@@ -176,7 +177,7 @@ func (m *marking) settleAll(ctx context.Context, poison map[identity]*poisoned) 
 			if p.superseded {
 				continue
 			}
-			p.event.ID = event.DeriveID(p.event.Delivery, p.event.Payload)
+			p.event.ID = header.DeriveID(p.event.Delivery, p.event.Payload)
 			p.mark.ID = p.event.ID
 		}
 		taken[p.event.ID] = true
@@ -206,7 +207,7 @@ func (m *marking) readPoison(ctx context.Context, poison map[identity]*poisoned)
 			is, reason := identityOf(r), h[middleware.ReasonPoisonedKey]
 			withoutID := is.id == ""
 			if withoutID {
-				is.id = event.DeriveID(delivery(r), r.Value)
+				is.id = header.DeriveID(delivery(r), r.Value)
 			}
 			p := entryOf(poison, is)
 			p.rounds.of(retries(h)).poisoned++

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -184,7 +184,7 @@ func judge(c catalog, s source, has contents, included bool) (verdict, string) {
 		return needsTable, "it is outside the search path, so it may belong to another service"
 	case len(s.name) >= maxNameLength:
 		return needsTable, "PostgreSQL may have truncated the topic in its name"
-	case !strings.HasPrefix(s.name, tablePrefix) || event.ValidateTopic(s.rules.PlainTopic) != nil:
+	case !strings.HasPrefix(s.name, tablePrefix) || naming.ValidateTopic(s.rules.PlainTopic) != nil:
 		return needsTable, "its name is not " + tablePrefix + " followed by a topic that Millrace allows"
 	case included:
 		return plainTable, ""

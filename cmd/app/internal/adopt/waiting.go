@@ -17,6 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 )
@@ -148,7 +149,7 @@ func (m *marking) readWaiting(ctx context.Context, tx *sql.Tx, poison map[identi
 		}
 		n++
 		// A copy without an id gets one from its own record, so no mark stops it.
-		if id = cmp.Or(metadata[event.IDKey], id); event.ValidateID(id) == nil {
+		if id = cmp.Or(metadata[event.IDKey], id); naming.ValidateID(id) == nil {
 			p, failed := entryOf(poison, identity{id, sha256.Sum256(payload)}), retries(metadata)
 			if destination == m.topics[0] { // the requeuer has counted it already
 				failed = max(failed-1, 0)

@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport/ask"
@@ -72,7 +73,7 @@ func (a *app) consume(cmd *cobra.Command, f consumeFlags) (err error) {
 	switch {
 	case f.topic == "":
 		return command.Usage(errors.New("--topic is missing"))
-	case event.ValidateTopic(f.topic) != nil:
+	case naming.ValidateTopic(f.topic) != nil:
 		return command.Usage(fmt.Errorf("--topic %q is invalid: use up to 249 letters, digits, dots, underscores and hyphens", f.topic))
 	case !known:
 		return command.Usage(fmt.Errorf("--from %q is unknown: use oldest or newest", f.from))

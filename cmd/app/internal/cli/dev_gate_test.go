@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -54,7 +54,7 @@ func TestDevAloneServesAMigratedDatabaseAndCreatesTopicsUntilItIsStopped(t *test
 
 	db := testkit.Open(t, "pgx", addresses.DatabaseURL)
 	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_shard"))
-	longest := strings.Repeat("a", event.MaxTopicLength)
+	longest := strings.Repeat("a", naming.MaxTopicLength)
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('e', 'deposits'), ('f', $1)", longest)
 	client := testkit.ClientOn(t, addresses.KafkaBrokers, kgo.MetadataMinAge(10*time.Millisecond))
 	require.Eventually(t, func() bool {

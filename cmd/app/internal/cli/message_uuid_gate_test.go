@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -30,7 +31,7 @@ func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
 			Headers: []kgo.RecordHeader{{Key: "_watermill_message_uuid", Value: []byte(uuid)}},
 		}
 		testkit.Produce(t, r)
-		ids[uuid] = event.DeriveID(event.Delivery{Topic: topic, Offset: r.Offset, Timestamp: r.Timestamp}, r.Value)
+		ids[uuid] = header.DeriveID(event.Delivery{Topic: topic, Offset: r.Offset, Timestamp: r.Timestamp}, r.Value)
 		testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, kafka_partition, kafka_offset, payload_hash, payload, headers)
 			select 'billing', $1, $2::text, $3, 0, $4, sha256($5::bytea), case when $2::text = 'dead' then $5::bytea end,
 			       case when $2::text = 'dead' then jsonb_build_object('millrace_uuid', $6::text) end where $2::text <> ''`, ids[uuid], state, topic, r.Offset, r.Value, uuid)

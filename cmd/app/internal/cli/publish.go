@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/cmd/app/internal/publish"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 )
 
 type publishFlags struct {
@@ -83,7 +83,7 @@ func (a *app) publish(cmd *cobra.Command, f publishFlags) error {
 	if f.topic == "" {
 		return command.Usage(errors.New("--topic is missing"))
 	}
-	if err := event.ValidateTopic(f.topic); err != nil {
+	if err := naming.ValidateTopic(f.topic); err != nil {
 		return command.Usage(fmt.Errorf("--topic: %w", err))
 	}
 	if f.batch < 1 || f.batch > maxPublishBatch {

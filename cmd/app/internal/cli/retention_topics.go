@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -38,7 +38,7 @@ ones stay until you run "millrace outbox discard". The command reads the whole o
 Exit codes: 5 no such topic is known, 6 events are unsent or unconsumed.`,
 		Args: command.ExactArgs(1),
 		PreRunE: func(_ *cobra.Command, args []string) error {
-			if err := event.ValidateTopic(args[0]); err != nil {
+			if err := naming.ValidateTopic(args[0]); err != nil {
 				return command.Usage(err)
 			}
 			return completeBy(&by, options.DryRun)

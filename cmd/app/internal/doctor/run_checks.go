@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
@@ -98,7 +98,7 @@ func (c Config) Validate() error {
 		}
 	}
 	for _, topic := range c.Topics {
-		if err := event.ValidateTopic(topic); err != nil {
+		if err := naming.ValidateTopic(topic); err != nil {
 			errs = append(errs, fmt.Errorf("--topic: %w", err))
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/input"
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
@@ -32,7 +33,7 @@ func (e *fileEvent) setRecord(fields map[string]json.RawMessage) error {
 	if err == nil {
 		err = e.setKey(fields)
 	}
-	if string(fields["state"]) == `"done"` || e.msg.Metadata[event.ErasedKey] != "" { // its null payload is no tombstone
+	if string(fields["state"]) == `"done"` || e.msg.Metadata[header.ErasedKey] != "" { // its null payload is no tombstone
 		err = errors.New("the event was handled or erased, so this line has no content: remove the line")
 	}
 	for _, name := range append([]string{"headers", "key", "key_base64"}, history...) {
