@@ -38,8 +38,10 @@ type Way interface {
 	Stored(d *Delivery, settler *Settler, as inbox.Disposition)
 }
 
-// Work runs in the transaction of an event's inbox row.
-type Work = func(ctx context.Context, tx *sql.Tx) error
+// Work runs in the transaction of an event's inbox row. As a function, it would cost an allocation for each attempt.
+type Work interface {
+	Run(ctx context.Context, tx *sql.Tx) error
+}
 
 // Direct is the Way that adds nothing.
 type Direct struct{}
@@ -49,7 +51,7 @@ func (Direct) Attempt(d *Delivery, effect *Effect) (Result, error) { return effe
 
 // Transact lets the inbox run work.
 func (Direct) Transact(ctx context.Context, _ *Delivery, batch *inbox.Batch, e inbox.Event, work Work) (inbox.Outcome, error) {
-	return batch.Once(ctx, e, work)
+	return batch.Once(ctx, e, work.Run)
 }
 
 // BeforeHandler does nothing.

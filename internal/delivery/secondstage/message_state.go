@@ -105,15 +105,22 @@ func (state *messageState) BeforeHandler(msg *message.Message) {
 	state.changes.redo(msg, state.handover.Delivered)
 }
 
-// Transact implements delivery.Way. It notes for the verdict whether the inbox has recorded the event. In the test kit, a script may roll
-// back a successful effect, to show that the handler can run twice. Transact then runs the effect again.
+// Transact implements delivery.Way.
 func (state *messageState) Transact(
 	ctx context.Context, _ *delivery.Delivery, batch *inbox.Batch, e inbox.Event, work delivery.Work,
+) (inbox.Outcome, error) {
+	return state.once(ctx, batch, e, work.Run)
+}
+
+// once calls batch.Once, and notes for the verdict whether the inbox has recorded the event. In the test kit, a script may roll back a
+// successful effect, to show that the handler can run twice. once then runs the effect again.
+func (state *messageState) once(
+	ctx context.Context, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error,
 ) (inbox.Outcome, error) {
 	watched := func(ctx context.Context, tx *sql.Tx) (err error) {
 		state.effects.Add(1)
 		defer state.effects.Add(-1)
-		err = work(ctx, tx)
+		err = effect(ctx, tx)
 		if err == nil && state.refused.Load() {
 			return delivery.ErrNacked // refuse has nacked the message, so the effect must roll back
 		}

@@ -116,7 +116,7 @@ func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *in
 	if hook := config.Retry.OnRetried; hook != nil && previous != "" {
 		guard.Hook(config.Effect.Logger, "OnRetried", logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers), func() { hook(d.Message, previous) })
 	}
-	outcome, err := c.state.Transact(ctx, d, batch, e, func(ctx context.Context, tx *sql.Tx) (err error) {
+	outcome, err := c.state.once(ctx, batch, e, func(ctx context.Context, tx *sql.Tx) (err error) {
 		deadline, _ := ctx.Deadline() // the inbox gives each effect a deadline
 		description := d.ForHealth()
 		timeLimit := time.Until(deadline).Round(time.Millisecond)
@@ -124,7 +124,7 @@ func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *in
 		span.Enter()
 		// A futile attempt has failed without counting towards the limit of retries, so it could repeat for ever.
 		defer func() { span.EndAttempt(delivery.IsFutile(c.settlerContext(), err)) }()
-		return work(ctx, tx)
+		return work.Run(ctx, tx)
 	})
 	// Keep the class of the failure for OnRetried in the next attempt. A blocked key or a taken UUID is no failure.
 	switch {
