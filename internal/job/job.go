@@ -89,9 +89,6 @@ type Config struct {
 	Peers []ledger.Peer
 }
 
-// Validate returns an error that names every invalid field.
-func (c Config) Validate() error { return ledger.Config{Schema: c.Schema, Peers: c.Peers}.Validate() }
-
 // Control reads and halts jobs. It is safe for concurrent use.
 type Control struct {
 	db     *sql.DB

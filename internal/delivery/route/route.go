@@ -57,8 +57,6 @@ type Declaration struct {
 	Calls bool
 	// Invalid is a mistake for which the route is refused.
 	Invalid error
-	// Doubtful is a mistake that is only logged, because programs written for earlier releases have such routes and must keep working.
-	Doubtful error
 }
 
 // Slice is the part of a route that takes slices.
