@@ -95,7 +95,7 @@ type change struct {
 type coverage struct {
 	Names  []string    // of outbox events, or whatever else the action changes
 	Events []inbox.Ref // of the inbox
-	Replay string      // inbox.ReplayPlan.Digest
+	Replay string      // inboxops.ReplayPlan.Digest
 	RunID  string      // the reconciliation whose findings are changed
 }
 

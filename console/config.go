@@ -46,7 +46,7 @@ type Config struct {
 	// Retention is your cleaner's configuration; its Schema is ignored. The console uses it to count what the next pass deletes,
 	// and refuses to replay events older than its dedup window. The console never deletes rows.
 	Retention retention.Config
-	// MaxReplays is how often an event may be replayed without an override. The default is inbox.DefaultMaxReplays.
+	// MaxReplays is how often an event may be replayed without an override. The default is 5.
 	MaxReplays int
 
 	// Peers are other services' databases. The console shows their consumers and dead letters, and follows an event through them.

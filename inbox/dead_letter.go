@@ -18,14 +18,14 @@ func (s *Store) Show(ctx context.Context, consumer, eventID string) (DeadLetter,
 type DeadLetter struct {
 	Consumer string
 	EventID  string // identifies the row; Headers has the record's own event_id, if any
-	State    string // "dead", "parked" or "blocked"; from Show also "done", "superseded" and "discarded"
+	State    string // "dead", "parked", "blocked", "done", "superseded" or "discarded"
 
 	Topic      string
 	Partition  *int32
 	Offset     *int64
 	RecordTime *time.Time
 
-	// These fields hold the event's content, which is removed once the event is done. A listing omits Payload and Headers.
+	// These fields hold the event's content, which is removed once the event is done.
 	Key          []byte // nil if the event has no key
 	Payload      []byte // nil for a tombstone
 	PayloadBytes int64
@@ -41,7 +41,7 @@ type DeadLetter struct {
 	ErrorClass string // one of the Class constants
 	FirstError string
 	LastError  string
-	Stack      string // a listing leaves it out
+	Stack      string
 
 	// Each of these fields is empty if it does not apply.
 	Fingerprint string // identifies the kind of the last error, and is the same for all events that failed alike
@@ -49,17 +49,17 @@ type DeadLetter struct {
 	CorrectedBy string // the event_id that took the place of a superseded event
 	ReplayID    string // the latest replay that has released the event
 
-	// Only Show sets these two. Skip is SkipOpen or SkipDismissed for a skipped event, and otherwise empty. UnroutedType is the type
-	// of an event that a process had no route for: the event was skipped, or left to another process.
+	// Skip is SkipOpen or SkipDismissed for a skipped event, and otherwise empty. UnroutedType is the type of an event
+	// that a process had no route for: the event was skipped, or left to another process.
 	Skip, UnroutedType string
 
 	// Rounds counts the finished rounds since the event was parked or last replayed. It includes those that event.RetryAfter ended,
-	// which add nothing to Attempts. Only Show sets it.
+	// which add nothing to Attempts.
 	Rounds int
 
 	CreatedAt time.Time
 	UpdatedAt time.Time
-	// HandledBefore is when the event last took effect before a refill gave it to the consumer again, or nil. Only a trace sets it.
+	// HandledBefore is always nil here. "millrace trace" shows when an event took effect before a refill.
 	HandledBefore *time.Time
 
 	// EventType and Tenant come from the headers, as in Filter.

@@ -41,9 +41,9 @@ type Filter struct {
 	// Since selects events that last became dead, parked or blocked at this time or later.
 	Since time.Time
 
-	// After is the place behind which a listing continues. A replay ignores it.
+	// After is ignored, because a replay takes all events that match.
 	After Cursor
-	// Limit is the page size of a listing, at most 1000. A replay ignores it.
+	// Limit is ignored too. It must not exceed 1000.
 	Limit int
 
 	// Until selects events that last became dead, parked or blocked at this time or earlier.
@@ -69,7 +69,7 @@ const StateWaiting = "waiting"
 // NoFingerprint stands for the fingerprint of a dead letter that was stored without one.
 const NoFingerprint = "none"
 
-// Cursor is a place in a listing.
+// Cursor is the type of Filter.After, which a replay ignores.
 type Cursor = struct {
 	UpdatedAt time.Time
 	Consumer  string

@@ -92,8 +92,8 @@ func (f Facts) SlotLeft() bool {
 	return f.Carrier == Relay && f.RecordedSlotExists
 }
 
-// NeedsLogical says how to set wal_level. It also holds on PostgreSQL 19, which decodes at the level replica once it has a logical slot. Debezium 3.6 runs
-// "show wal_level" at its start, and refuses any other value than logical.
+// NeedsLogical says how to set wal_level. It also holds on PostgreSQL 19, which decodes at the level replica once it has a logical slot.
+// Debezium 3.6 runs "show wal_level" at its start, and refuses any other value than logical.
 func (f Facts) NeedsLogical() string {
 	return fmt.Sprintf("wal_level is %s, but Debezium needs logical on every version of PostgreSQL: set it, and restart the server", f.WALLevel)
 }

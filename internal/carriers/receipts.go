@@ -49,7 +49,7 @@ type ReceiptsConfig struct {
 	Schema string
 	// Kafka is required. Its user must be allowed to describe and read the outbox's topics. No consumer group is used.
 	Kafka kafka.Connection
-	// Name identifies this process in Status and in the register of relays. The default is the host name and the process id.
+	// Name identifies this process in carrier.Status and in the register of relays. The default is the host name and the process id.
 	Name string
 	// Lease is how long another process waits after this one has stopped answering. The default is 10 s, the minimum 500 ms.
 	Lease time.Duration

@@ -102,7 +102,8 @@ type Switched struct {
 // A switch to Relay drops the slot unless a connector reads it. In that case, stop the connector and call Switch again.
 //
 // The role must own the outbox, have the attribute REPLICATION, and have CREATE on the database. You can repeat the call after any
-// error. An interrupted switch to Debezium may leave its slot, which Status reports and a switch in either direction takes care of.
+// error. An interrupted switch to Debezium may leave its slot. carrier.ReadStatus reports that slot, and a switch in either direction
+// takes care of it.
 func Switch(ctx context.Context, db *sql.DB, config SwitchConfig, by inbox.By) (Switched, error) {
 	config.setDefaults()
 	s := &switching{SwitchConfig: config, steps: steps{db: db, by: by, schema: config.Schema, timeout: config.Timeout, refusal: ErrObstacles}}

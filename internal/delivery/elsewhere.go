@@ -36,8 +36,8 @@ type NewerFormat struct {
 func (n *NewerFormat) Error() string { return n.Err.Error() }
 func (n *NewerFormat) Unwrap() error { return n.Err }
 
-// leaveIfKnownElsewhere returns the event if it should be left to another live process, because only that knows its type or its format. Otherwise it
-// returns failed, the attempt's error.
+// leaveIfKnownElsewhere returns the event if it should be left to another live process, because only that knows its type or its format.
+// Otherwise it returns failed, the attempt's error.
 func leaveIfKnownElsewhere(ctx context.Context, process *roster.Process, e inbox.Event, failed error) (*roster.Unrouted, error) {
 	if left := eventRoutedElsewhere(failed, e.ID); left != nil && !event.IsPermanent(failed) {
 		return left, nil

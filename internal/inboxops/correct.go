@@ -221,7 +221,8 @@ func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, C
 	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
-// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key afterwards.
+// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key
+// afterwards.
 func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, c Correction, metadata message.Metadata, topic string, keyHash []byte) error {
 	headers, err := inbox.Event{Headers: metadata}.StoredHeaders()
 	if err != nil {

@@ -1,7 +1,7 @@
 package inboxops
 
 // A consumer is paused while it has a row in the table inbox_pause. This file only writes and lists those rows. Running processes
-// read them in their regular poll (subscriber_shared_poll.go).
+// read them in their regular poll (internal/inbox/subscriber_shared_poll.go).
 
 import (
 	"context"

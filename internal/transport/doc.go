@@ -1,5 +1,6 @@
 // Package transport has what Millrace's publishers and subscribers exchange with their callers beyond Watermill's interfaces:
 //
+//   - a [Batch] of events, from the relay through Watermill's forwarder to the publisher,
 //   - the confirmed partitions of a topic, from the relay to the Kafka publisher,
 //   - the [LeaseSignal] that says how long messages may be sent, from the relay or a repair to the Kafka publisher,
 //   - errors that blame neither the event nor the broker, from any publisher to the relay,
