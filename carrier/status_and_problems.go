@@ -15,20 +15,6 @@ import (
 //go:embed sql/standstill.sql
 var standstillSQL string
 
-// The values of Status.Carrier.
-const (
-	Relay    = "relay"
-	Debezium = "debezium"
-)
-
-// The values of Status.SlotState.
-const (
-	SlotNone   = "none"   // it does not exist
-	SlotIdle   = "idle"   // no connector reads it, and it holds WAL
-	SlotActive = "active" // a connector reads it
-	SlotLost   = "lost"   // the server has removed WAL that it needs
-)
-
 // maxSlotLag is the most WAL that a working connector is expected to leave unconfirmed, in bytes. It is the default max_wal_size.
 const maxSlotLag = 1 << 30
 
@@ -37,14 +23,15 @@ const maxStandstill = 30 * time.Second
 
 // Status describes the carrier of one outbox.
 type Status struct {
-	Carrier string     `json:"carrier"`
-	Since   *time.Time `json:"since"` // nil = never switched
+	Carrier string     `json:"carrier"` // "relay" or "debezium"
+	Since   *time.Time `json:"since"`   // nil = never switched
 
 	// Publication and Slot are the recorded names, or those that a switch would use.
 	Publication string `json:"publication"`
 	Published   bool   `json:"published"` // the outbox is in the publication
 	Slot        string `json:"slot"`
-	SlotState   string `json:"slot_state"`
+	// SlotState is "none", "active", "idle" if no connector reads the slot, or "lost" if the server has removed WAL that it needs.
+	SlotState string `json:"slot_state"`
 	// SlotLagBytes is the WAL that the connector has not confirmed.
 	SlotLagBytes int64 `json:"slot_lag_bytes"`
 
@@ -70,7 +57,7 @@ func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) 
 	}
 	f, err := carriers.ReadFacts(ctx, db, schema, "", "")
 	var standstillMS int64
-	if err == nil && f.Carries() && f.SlotState == SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
+	if err == nil && f.Carries() && f.SlotState == carriers.SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
 		err = postgres.QueryRow(ctx, db, postgres.Statement(standstillSQL, schema)).Scan(&standstillMS)
 	}
 	if err != nil {
@@ -91,7 +78,7 @@ func problems(f carriers.Facts, standstill time.Duration) []Problem {
 			problems = append(problems, Problem{part, fmt.Sprintf(format, args...)})
 		}
 	}
-	if f.Carrier == Relay {
+	if f.Carrier == carriers.Relay {
 		add("publication", f.Published && f.Publication == f.RecordedPublication,
 			"publication %s has the outbox, so a connector would send beside the relays. Run: millrace carrier switch relay", f.Publication)
 		add("slot", f.SlotLeft(),
@@ -104,14 +91,14 @@ func problems(f carriers.Facts, standstill time.Duration) []Problem {
 	add("publication", f.Filtered, "publication %s leaves out rows or columns of the outbox. %s", f.Publication, remedy)
 	add("publication", f.PublicationExists && !f.InsertsOnly, "%s", f.NeedsInsertsOnly())
 	add("slot", !f.SlotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, remedy)
-	add("slot", f.SlotWorks() && f.SlotState == SlotIdle,
+	add("slot", f.SlotWorks() && f.SlotState == carriers.SlotIdle,
 		"no connector reads slot %s, so events wait and it holds %d bytes of WAL. Start the connector, or read its log. "+
 			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, carriers.DeleteOffsets)
 	add("slot", standstill > maxStandstill,
 		"a connector reads slot %s, but the slot does not move: events wait, and none has arrived for %s. "+
 			"After a restore or a failover, stop the connector now, %s, and start it. Otherwise read its log, and check the standbys",
 		f.Slot, standstill.Round(time.Second), carriers.DeleteOffsets)
-	add("slot", f.SlotWorks() && f.SlotState == SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
+	add("slot", f.SlotWorks() && f.SlotState == carriers.SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
 		"a connector reads slot %s, but the slot holds %d bytes of WAL. Check the connector's heartbeat, and read its log", f.Slot, f.SlotLagBytes)
 	add("receipts", f.ReceiptsBy == "", "no process reads the receipts or fires the timers. Start your pipeline, or: millrace run")
 	add("events", f.Lost > 0 && !f.Carries(), "events that never arrived: %d. The switch sends them in order, so do not repair them", f.Lost)

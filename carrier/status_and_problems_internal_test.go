@@ -11,7 +11,7 @@ import (
 // A connector without a heartbeat stays connected and confirms nothing while the outbox is quiet.
 func TestActiveSlotThatHoldsMuchWALIsAProblem(t *testing.T) {
 	t.Parallel()
-	f := carriers.Facts{Carrier: Debezium, Published: true, SlotState: SlotActive, ReceiptsBy: "shop", WALLevel: "logical"}
+	f := carriers.Facts{Carrier: carriers.Debezium, Published: true, SlotState: carriers.SlotActive, ReceiptsBy: "shop", WALLevel: "logical"}
 	require.Empty(t, problems(f, 0))
 	f.SlotLagBytes = 2 << 30
 	require.Len(t, problems(f, 0), 1)

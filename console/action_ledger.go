@@ -9,6 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/views/findings"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -98,7 +99,7 @@ func (c *console) explainKind(ctx context.Context, ch *change, kind string) erro
 	if err != nil {
 		return err
 	}
-	first, err := c.ledger.Findings(ctx, "", ledger.FindingFilter{Kind: kind, State: ledger.FindingOpen, Limit: previewRows})
+	first, err := findings.List(ctx, c.db, c.config.Schema, "", findings.Filter{Kind: kind, State: ledger.FindingOpen, Limit: previewRows})
 	for _, f := range first {
 		ch.add(f.Subject, kind, nil)
 	}

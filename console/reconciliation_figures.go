@@ -1,6 +1,9 @@
 package console
 
-import "github.com/millrace-go/millrace/ledger"
+import (
+	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/ledger"
+)
 
 // figure is a number of operations, with a label that needs no knowledge of the ledger.
 type figure struct {
@@ -11,7 +14,7 @@ type figure struct {
 // Figures returns the run's categories. It splits those events off "not yet handled" that no consumer will handle by itself.
 func (v reconciliationPage) Figures() []figure {
 	categories, states := v.Report.Categories, v.Report.States
-	dead, unread, expired := states[ledger.StateDead], states[ledger.StateNoConsumer], states[ledger.StateExpired]
+	dead, unread, expired := states[ledgerdb.StateDead], states[ledgerdb.StateNoConsumer], states[ledgerdb.StateExpired]
 	figures := []figure{
 		{"Handled", categories[ledger.Consumed]},
 		{"Not sent yet", categories[ledger.NotPublished]},

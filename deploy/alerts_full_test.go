@@ -200,7 +200,7 @@ func TestOutagePagesOnceAndHasATrueLog(t *testing.T) {
 	db, dsn := testkit.Database(t)
 	l := &live{site: site{t, db, dsn, testkit.StartKafka(t)}}
 	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Shards: testkit.ManyShards})) // so that each relay has some
-	role := testkit.As(t, dsn, migrations.Purposes...)
+	role := testkit.As(t, dsn, privilege.Purposes[migrations.Purpose]()...)
 	relay, background := l.up("relay", "MILLRACE_DATABASE_URL="+role, sweepOften), l.up("background", "MILLRACE_DATABASE_URL="+role)
 	consumer := l.up("example", "DATABASE_URL="+role)
 	m := newMonitor(t, map[string][]*process{"shop": {relay, l.up("relay", "MILLRACE_DATABASE_URL="+role, sweepOften)}, "upkeep": {background}, "billing": {consumer}})

@@ -108,11 +108,9 @@ type GroupOffset struct {
 	End       int64 // the partition's high watermark
 }
 
-// Hash identifies a payload. The zero value means "unknown", and Judge treats it as equal to every hash.
+// Hash is the sha256.Sum256 of a payload, which is empty for a tombstone. The zero value means "unknown", and Judge treats it as
+// equal to every hash.
 type Hash [sha256.Size]byte
-
-// HashOf returns the SHA-256 of the payload. A tombstone has the same hash as an empty payload.
-func HashOf(payload []byte) Hash { return sha256.Sum256(payload) }
 
 // String returns the first half of the hash in hexadecimal.
 func (h Hash) String() string { return hex.EncodeToString(h[:sha256.Size/2]) }

@@ -1,6 +1,7 @@
 package lab_test
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
@@ -39,7 +40,7 @@ func healthy() lab.History {
 			e := id(n, version)
 			c := lab.Committed{
 				EventID: e, OperationID: "do-" + e, Topic: topic, EventType: "order.changed", Aggregate: order(n), Version: int64(version),
-				PayloadHash: lab.HashOf([]byte(e)), Amount: int64(version),
+				PayloadHash: sha256.Sum256([]byte(e)), Amount: int64(version),
 			}
 			h.Committed = append(h.Committed, c)
 			h.Operations = append(h.Operations, lab.Operation{

@@ -228,11 +228,3 @@ const (
 	// UnexplainedDuplicate means that an event is on its topic twice, with no fault or takeover between the copies.
 	UnexplainedDuplicate Kind = "unexplained duplicate"
 )
-
-// Kinds returns all kinds, in the order of an event's way from writer to consumer.
-func Kinds() []Kind {
-	return []Kind{
-		Atomicity, Phantom, Fork, LostAtRelay, ReceiptWithoutRecord, LostAtConsumer, OffsetPastEvent, DuplicatedEffect, WrongBalance,
-		ReorderedOnWire, ReorderedInEffect, Unfenced, Stuck, UnexplainedDuplicate,
-	}
-}

@@ -1,6 +1,7 @@
 package lab_test
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"testing"
@@ -28,7 +29,7 @@ func drawHistory(t *rapid.T) lab.History {
 		versions[a]++
 		c := lab.Committed{
 			EventID: fmt.Sprintf("e%d", n), OperationID: fmt.Sprintf("o%d", n), Topic: rapid.SampledFrom(topics).Draw(t, "topic"), EventType: "changed",
-			Aggregate: a, Version: versions[a], PayloadHash: lab.HashOf([]byte{byte(n)}), Amount: int64(n + 1),
+			Aggregate: a, Version: versions[a], PayloadHash: sha256.Sum256([]byte{byte(n)}), Amount: int64(n + 1),
 		}
 		h.Committed, h.Outbox = append(h.Committed, c), append(h.Outbox, c.EventID)
 		h.Operations = append(h.Operations, lab.Operation{
@@ -189,7 +190,7 @@ var damages = map[string]func(*rapid.T, *lab.History) bool{
 		if len(h.Records) == 0 {
 			return false
 		}
-		h.Records[rapid.IntRange(0, len(h.Records)-1).Draw(t, "record")].PayloadHash = lab.HashOf([]byte("changed"))
+		h.Records[rapid.IntRange(0, len(h.Records)-1).Draw(t, "record")].PayloadHash = sha256.Sum256([]byte("changed"))
 		return true
 	},
 	"record in another partition": func(t *rapid.T, h *lab.History) bool {

@@ -1,6 +1,7 @@
 package lab_test
 
 import (
+	"crypto/sha256"
 	"slices"
 	"testing"
 	"time"
@@ -55,9 +56,9 @@ var forgeries = []struct {
 		h.DeadLetters = append(h.DeadLetters, lab.DeadLetter{Consumer: stock, EventID: "never"})
 	}},
 
-	{"a copy with another payload", lab.Fork, func(h *lab.History) { h.Records[3].PayloadHash = lab.HashOf([]byte("other")) }},
+	{"a copy with another payload", lab.Fork, func(h *lab.History) { h.Records[3].PayloadHash = sha256.Sum256([]byte("other")) }},
 	{"a payload that was never committed", lab.Fork, func(h *lab.History) {
-		h.Records[len(h.Records)-1].PayloadHash = lab.HashOf([]byte("other"))
+		h.Records[len(h.Records)-1].PayloadHash = sha256.Sum256([]byte("other"))
 	}},
 	{"two events with one version", lab.Fork, func(h *lab.History) {
 		twin := h.Committed[5]
@@ -181,7 +182,7 @@ func TestEachForgeryIsFoundAsWhatItIs(t *testing.T) {
 			found[f.kind] = true
 		})
 	}
-	for _, kind := range lab.Kinds() {
+	for _, kind := range recording.Kinds() {
 		require.True(t, found[kind], "no forgery of %q", kind)
 	}
 }

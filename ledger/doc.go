@@ -25,9 +25,8 @@
 //
 // # For operators
 //
-// [Ledger.Findings] lists the exceptions, and "millrace reconcile explain" records why one is acceptable.
-// [Ledger.Repair] sends missing events again, and [Ledger.Refill] gives a consumer the events that it has
-// missed.
+// [Report] lists the first exceptions, and "millrace reconcile report -o jsonl" all. "millrace reconcile explain" records why one is
+// acceptable. [Ledger.Repair] sends missing events again, and [Ledger.Refill] gives a consumer the events that it has missed.
 package ledger
 
 // The names of the files say whom they serve.

@@ -12,31 +12,13 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/kafka"
 )
 
-var (
-	// ErrRunning means that another process drives a run.
-	ErrRunning = errors.New("another process drives a run: if it was killed, wait until its lease ends, by default a minute")
-	// ErrStandby means that the database is a standby. A standby's snapshot does not list the transactions in progress.
-	ErrStandby = errors.New("the database is a standby: runs begin on the primary, and Replica takes the standby")
-	// ErrForeign means that outbox rows, receipts or inbox rows carry transaction ids that this database has not assigned yet. A
-	// run cannot tell whether such rows are in its snapshot.
-	ErrForeign = errors.New("rows bear transaction ids of another cluster, as after a restored dump: " +
-		`as the owner of Millrace's tables, run "select millrace.renew_transaction_ids()", with the name of your schema`)
-	// ErrReplicaBehind means that Config.Replica did not catch up within Config.ReplicaWait.
-	ErrReplicaBehind = errors.New("the replica has not replayed the run's position in time: wait for it, raise ReplicaWait, or run without Replica")
-	// ErrLost means that this process lost the run. Either the run was taken over or abandoned after its lease ended, or the
-	// database restarted.
-	ErrLost = errors.New("the run was taken over or abandoned, or the database restarted")
-	// ErrSum means that the counts of a run do not add up. Either rows were deleted during the run, or the ledger has a bug.
-	ErrSum = errors.New("the counts do not add up")
-	// ErrNotFound means that the run or finding does not exist. With errors.Is it also matches the ErrNotFound of outbox and inbox.
-	ErrNotFound = ledgerdb.ErrNotFound
-)
+// ErrRunning means that another process drives a run.
+var ErrRunning = errors.New("another process drives a run: if it was killed, wait until its lease ends, by default a minute")
 
 // Ledger begins, drives and reports runs. It keeps no state of its own and is safe for concurrent use.
 type Ledger struct {
@@ -67,8 +49,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Ledger, er
 // If ctx ends, Run stops cleanly and returns the context's error. An outage of the database or the broker also interrupts the run.
 // The next Run continues it, in any process that has the same sources, targets and peers.
 //
-// Run can return ErrRunning, ErrStandby, ErrForeign, ErrReplicaBehind, ErrLost and ErrSum. After ErrSum the run is stored as
-// failed.
+// Run can return ErrRunning. If its counts do not add up, it fails, and the run is stored as failed.
 func (l *Ledger) Run(ctx context.Context) (Report, error) { return l.attend(ctx, false) }
 
 // RunIncremental is Run for a system that runs all the time. It reads the events that are new since the previous run, those that were
@@ -139,7 +120,7 @@ type Config struct {
 
 	// Replica takes the reads of a run off the primary. Each pass first waits for it to catch up. By default there is none.
 	Replica *sql.DB
-	// ReplicaWait is how long a run waits for Replica before it returns ErrReplicaBehind. The default is 1 minute.
+	// ReplicaWait is how long a run waits for Replica before it fails. The default is 1 minute.
 	ReplicaWait time.Duration
 
 	// Margin skips the operations committed within this time after the newest event that retention may have deleted. It is needed

@@ -1,19 +1,14 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
-	_ "embed"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
-// The kinds of findings. If several findings describe one fault, the first in this list stays open and the others become
-// FindingPart.
+// The kinds of findings. If several findings describe one fault, the first in this list stays open and the others get the
+// state "part".
 const (
 	KindNoIntent           = "no_intent"            // an operation without event
 	KindPayloadMismatch    = "payload_mismatch"     // a record with the id of an event and another payload
@@ -33,12 +28,8 @@ const (
 	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: Ledger.Refill
 )
 
-// The states of findings.
-const (
-	FindingOpen      = "open"      // a person must act
-	FindingExplained = "explained" // a person gave the reason with "millrace reconcile explain"
-	FindingPart      = "part"      // another finding describes the same fault
-)
+// FindingOpen is the State of a finding on which a person must act. After "millrace reconcile explain", its State is "explained".
+const FindingOpen = "open"
 
 // Finding is a discrepancy that a run found. Kind and Subject identify it across runs. The other fields are set where known.
 //
@@ -65,55 +56,6 @@ type Finding struct {
 	Detail           string     `json:"detail"`
 	State            string     `json:"state"`
 	FoundAt          time.Time  `json:"found_at"` // when a run first found it
-}
-
-// FindingFilter selects findings of a run. The zero value selects the first 100.
-type FindingFilter struct {
-	Kind  string // "" = all
-	State string // "" = all
-	After int64  // the ID of the last one seen
-	Limit int    // 1 to 1000, default 100
-}
-
-func (f *FindingFilter) setDefaults() {
-	f.Limit = cmp.Or(f.Limit, 100)
-}
-
-// Validate returns an error that names every invalid field.
-func (f FindingFilter) Validate() error {
-	f.setDefaults()
-	var errs []error
-	if f.State != "" && f.State != FindingOpen && f.State != FindingExplained && f.State != FindingPart {
-		errs = append(errs, fmt.Errorf("State %q is none of %s, %s and %s", f.State, FindingOpen, FindingExplained, FindingPart))
-	}
-	if f.After < 0 {
-		errs = append(errs, errors.New("After is negative"))
-	}
-	if f.Limit < 1 || f.Limit > ledgerdb.MaxPage {
-		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, ledgerdb.MaxPage))
-	}
-	return errors.Join(errs...)
-}
-
-//go:embed sql/findings.sql
-var findingsSQL string
-
-// Findings returns a page of a run's findings, ordered by ID. An empty runID means the newest run that is done. It returns
-// ErrNotFound if there is no such run. An older run lists its findings with their latest details.
-func (l *Ledger) Findings(ctx context.Context, runID string, filter FindingFilter) ([]Finding, error) {
-	filter.setDefaults()
-	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("ledger: findings: %w", err)
-	}
-	stored, err := l.stored(ctx, runID, runID == "")
-	if err != nil {
-		return nil, fmt.Errorf("ledger: findings: %w", err)
-	}
-	list, err := findings(ctx, l.db, l.query(findingsSQL), stored.id, filter.Kind, filter.State, false, filter.After, filter.Limit)
-	if err != nil {
-		return nil, fmt.Errorf("ledger: findings: %w", err)
-	}
-	return list, nil
 }
 
 func findings(ctx context.Context, db postgres.Querier, statement string, args ...any) ([]Finding, error) {

@@ -9,17 +9,11 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 // haltPoll is how often a repair or a refill looks for an operator's order to halt.
 const haltPoll = 250 * time.Millisecond
-
-var (
-	// ErrStopped means that an operator has stopped a repair or a refill, through package job. The same call continues it.
-	ErrStopped = errors.New("stopped")
-	// ErrCancelled means that an operator has cancelled a repair or a refill. A refill has first finished each key that it had begun.
-	ErrCancelled = errors.New("cancelled")
-)
 
 // untilHalted runs work, and ends its context when order returns a row of job_halt. The orders are read on another goroutine, so
 // they also reach work that waits for the broker.
@@ -38,9 +32,9 @@ func (l *Ledger) untilHalted(ctx context.Context, work func(context.Context) err
 			err := order(working).Scan(&cancel, &actor, &reason)
 			switch {
 			case err == nil && cancel:
-				halt(fmt.Errorf("%w by %s: %s", ErrCancelled, actor, reason))
+				halt(fmt.Errorf("%w by %s: %s", ledgerdb.ErrCancelled, actor, reason))
 			case err == nil:
-				halt(fmt.Errorf("%w by %s: %s", ErrStopped, actor, reason))
+				halt(fmt.Errorf("%w by %s: %s", ledgerdb.ErrStopped, actor, reason))
 			case !errors.Is(err, sql.ErrNoRows) && working.Err() == nil && !failing:
 				l.logger.Error("Cannot read whether the job is to stop; trying again", err, nil)
 			}
@@ -50,7 +44,7 @@ func (l *Ledger) untilHalted(ctx context.Context, work func(context.Context) err
 	err := work(working)
 	halt(nil)
 	watching.Wait()
-	if cause := context.Cause(working); err != nil && (errors.Is(cause, ErrStopped) || errors.Is(cause, ErrCancelled)) {
+	if cause := context.Cause(working); err != nil && (errors.Is(cause, ledgerdb.ErrStopped) || errors.Is(cause, ledgerdb.ErrCancelled)) {
 		return cause
 	}
 	return err

@@ -26,7 +26,7 @@ func TestARepairIsStoppedContinuedAndCancelledFromElsewhere(t *testing.T) {
 	for _, c := range []struct {
 		state string
 		err   error
-	}{{"stopped", ledger.ErrStopped}, {"cancelled", ledger.ErrCancelled}} {
+	}{{"stopped", ledgerdb.ErrStopped}, {"cancelled", ledgerdb.ErrCancelled}} {
 		go func() {
 			_, err := l.Repair(t.Context(), publisher, ledger.RepairRequest{By: operator, PerSecond: 0.001})
 			ended <- err
@@ -65,7 +65,7 @@ func TestACancelledRebuildThatWaitsForItsConsumerFinishesItsKeys(t *testing.T) {
 	require.Equal(t, []any{"rebuild", "running", int64(12)}, []any{j.Kind, j.State, j.Total})
 	_, err := control.Cancel(t.Context(), j.ID, operator, false)
 	require.NoError(t, err)
-	require.ErrorIs(t, testkit.Receive(t, ended), ledger.ErrCancelled)
+	require.ErrorIs(t, testkit.Receive(t, ended), ledgerdb.ErrCancelled)
 	c := s.consume(name)
 	s.has(name, 12)
 	c.stopped()

@@ -30,9 +30,6 @@ var (
 // intendLockSQL locks a run, so that the event of each finding is written once.
 const intendLockSQL = `select true from {{schema}}.ledger_run where id = $1::uuid for no key update`
 
-// ErrNotIntended means that the function passed to Intend returned without writing the operation's event.
-var ErrNotIntended = errors.New("the hook has not written the event of this aggregate and version")
-
 // IntendRequest selects the operations that Intend writes events for. With only By set, it selects every operation that the newest
 // run found without an event.
 type IntendRequest struct {
@@ -86,8 +83,8 @@ type Intent struct {
 // accept that the event may arrive after later events of its aggregate. If an outbox row was deleted, its receipt remains a finding
 // until you explain it.
 //
-// Intend stops at the first error and keeps the events already written. It returns ErrNotFound, ErrNotIntended or the error of
-// write.
+// Intend stops at the first error and keeps the events already written. It returns inbox.ErrNotFound or the error of write.
+// It also fails if write returns without writing the event.
 func (l *Ledger) Intend(ctx context.Context, request IntendRequest, write func(ctx context.Context, tx *sql.Tx, i Intent) error) (IntendReport, error) {
 	report, err := l.intend(ctx, request, write)
 	if err != nil {
@@ -138,7 +135,7 @@ func (l *Ledger) intend(ctx context.Context, request IntendRequest, write func(c
 		}
 	}
 	if report.Found < int64(len(request.OperationIDs)) && request.Limit == 0 {
-		return report, fmt.Errorf("%d of the operations named: %w", int64(len(request.OperationIDs))-report.Found, ErrNotFound)
+		return report, fmt.Errorf("%d of the operations named: %w", int64(len(request.OperationIDs))-report.Found, ledgerdb.ErrNotFound)
 	}
 	return report, nil
 }
@@ -149,7 +146,7 @@ func (l *Ledger) intendOne(
 ) (wrote bool, err error) {
 	err = postgres.Tx{}.Run(ctx, l.db, func(tx *sql.Tx) error {
 		if err := tx.QueryRowContext(ctx, l.query(intendLockSQL), runID).Scan(new(bool)); errors.Is(err, sql.ErrNoRows) {
-			return ErrNotFound
+			return ledgerdb.ErrNotFound
 		} else if err != nil {
 			return err
 		}
@@ -168,9 +165,9 @@ func (l *Ledger) intendOne(
 		case err != nil:
 			return err
 		case !there && i.EventID != "":
-			return fmt.Errorf("%w, under event_id %s", ErrNotIntended, i.EventID)
+			return fmt.Errorf("%w, under event_id %s", ledgerdb.ErrNotIntended, i.EventID)
 		case !there:
-			return ErrNotIntended
+			return ledgerdb.ErrNotIntended
 		}
 		if _, err := tx.ExecContext(ctx, l.query(intendAuditSQL), request.By.Actor, request.By.Reason, runID, i.Source, i.ID,
 			i.AggregateType, i.AggregateID, i.AggregateVersion); err != nil {

@@ -52,7 +52,7 @@ type RefillRequest struct {
 	// Since and Until need Handled. Until is required, and must be in the past by the database's clock. Handling an event again moves
 	// it out of the period, so a second call with the same Until adds no effect. The default of Since is the oldest inbox row.
 	Since, Until time.Time
-	// EventIDs limits Handled to these events, as far as they lie in the period. An id without an inbox row of the topic gives ErrNotFound.
+	// EventIDs limits Handled to these events, as far as they lie in the period. An id without an inbox row of the topic gives inbox.ErrNotFound.
 	EventIDs []string
 	// Type limits Skipped or Handled to one type of event. The default of Skipped is the types that the consumer now has a route for.
 	// The default of Handled is all types.
@@ -177,7 +177,7 @@ type OffsetRange struct {
 	To        int64 `json:"to"`   // the last offset
 }
 
-// PlanRefill counts the events that Refill would add and names the first 100. It locks and writes nothing. It returns ErrNotFound
+// PlanRefill counts the events that Refill would add and names the first 100. It locks and writes nothing. It returns inbox.ErrNotFound
 // and ErrPurged as Refill does.
 func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillReport, error) {
 	p, err := l.newRefillPlan(request)
@@ -214,9 +214,9 @@ func (l *Ledger) PlanRefill(ctx context.Context, request RefillRequest) (RefillR
 // may run at once, but one may release keys that the other blocks. Refill needs about 170 bytes of memory for each event of the
 // outbox and each scheduled event. Of the archive it holds one file at a time.
 //
-// Refill returns ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if outbox and archive
-// also have no event sent to the topic. It can also return inbox.ErrUnexpectedCount, ErrPurged, ErrNotPast, ErrStopped and
-// ErrCancelled.
+// Refill returns inbox.ErrNotFound if the consumer is not known to read the topic. With New set, it does so only if outbox and archive
+// also have no event sent to the topic. It can also return inbox.ErrUnexpectedCount and ErrPurged. It fails if Until is
+// in the future, or if an operator stops or cancels it.
 func (l *Ledger) Refill(ctx context.Context, request RefillRequest) (RefillReport, error) {
 	p, err := l.newRefillPlan(request)
 	if err = cmp.Or(request.By.Validate(), err); err == nil {

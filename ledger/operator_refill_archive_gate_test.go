@@ -170,7 +170,7 @@ func TestARebuildReachesAPeerOnlyWithTheRightToWrite(t *testing.T) {
 	}
 	request := ledger.RefillRequest{Consumer: "model", Peer: "billing", Topic: s.topic, New: true, Archive: dir, By: operator}
 	_, err := s.ledger(s.bare()).PlanRefill(t.Context(), request)
-	require.ErrorIs(t, err, ledger.ErrNotFound)
+	require.ErrorIs(t, err, ledgerdb.ErrNotFound)
 
 	reading := s.ledger(config(migrations.Peer))
 	plan, err := reading.PlanRefill(t.Context(), request)

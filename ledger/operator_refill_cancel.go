@@ -22,6 +22,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 const refillCreatedSQL = "select created_at from {{schema}}.ledger_refill where id = $1::uuid"
@@ -41,7 +42,7 @@ func (l *Ledger) FinishRefill(ctx context.Context, refillID string) error {
 func (l *Ledger) finishRefill(ctx context.Context, id string) error {
 	parsed, err := uuid.Parse(id)
 	if err != nil {
-		return ErrNotFound
+		return ledgerdb.ErrNotFound
 	}
 	var (
 		request RefillRequest

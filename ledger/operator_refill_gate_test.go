@@ -21,7 +21,7 @@ func TestARebuiltConsumerTakesEachEventOnceInOrderAlsoWhereTheTopicHasIt(t *test
 	name := s.reader("projection")
 	request := ledger.RefillRequest{Consumer: name, Topic: s.topic, By: operator}
 	_, err := s.ledger(s.bare()).Refill(t.Context(), request)
-	require.ErrorIs(t, err, ledger.ErrNotFound, "not asked for as new")
+	require.ErrorIs(t, err, ledgerdb.ErrNotFound, "not asked for as new")
 	request.New = true
 	few := int64(29)
 	request.Expect = &few

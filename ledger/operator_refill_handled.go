@@ -9,11 +9,9 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/refill"
 )
-
-// ErrNotPast means that RefillRequest.Until is in the future, by the clock of the consumer's database.
-var ErrNotPast = errors.New("the period must end in the past, or a second run would repeat its events once more")
 
 // otherType is a key of RefillReport.LeftOut.
 const otherType = "other_type"
@@ -50,7 +48,7 @@ func (p *refillPlan) selectHandled(ctx context.Context) (ids []string, err error
 		return nil, err
 	}
 	if p.request.Until.After(now) {
-		return nil, fmt.Errorf("%w: it ends at %s, and the database's time is %s", ErrNotPast,
+		return nil, fmt.Errorf("%w: it ends at %s, and the database's time is %s", ledgerdb.ErrNotPast,
 			p.request.Until.UTC().Format(time.RFC3339Nano), now.UTC().Format(time.RFC3339Nano))
 	}
 	ids, p.report.LeftOut, err = p.inbox.Period(ctx)
@@ -70,7 +68,7 @@ func (p *refillPlan) checkNamed(ctx context.Context) error {
 	}
 	if len(unknown) > 0 {
 		return fmt.Errorf("consumer %s has no inbox row of topic %s for %q (\"millrace event trace\" shows the event_id of a UUID): %w",
-			p.request.name(), p.request.Topic, unknown, ErrNotFound)
+			p.request.name(), p.request.Topic, unknown, ledgerdb.ErrNotFound)
 	}
 	return err
 }

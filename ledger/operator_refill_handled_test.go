@@ -65,7 +65,7 @@ func TestOnlyEventsThatTookEffectInThePeriodAreHandledAgain(t *testing.T) {
 	require.ErrorContains(t, err, "must end in the past")
 	request.Until = request.Until.Add(time.Hour)
 	_, err = l.Refill(t.Context(), request)
-	require.ErrorIs(t, err, ledger.ErrNotPast)
+	require.ErrorIs(t, err, ledgerdb.ErrNotPast)
 }
 
 func TestARefillThatAnotherHasOvertakenAddsNoThirdEffect(t *testing.T) {

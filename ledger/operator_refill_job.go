@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 var (
@@ -91,7 +92,7 @@ func (r *refillRun) drive(ctx context.Context) error {
 	if errors.Is(err, errNoUptake) {
 		err = r.withdraw(ctx)
 	}
-	if !errors.Is(err, ErrCancelled) {
+	if !errors.Is(err, ledgerdb.ErrCancelled) {
 		return errors.Join(err, r.end(ctx, r.done.Load(), err == nil))
 	}
 	if unfinished := r.finish(ctx); unfinished != nil {

@@ -83,7 +83,7 @@ func (l *Ledger) newRefillPlan(request RefillRequest) (*refillPlan, error) {
 	}
 	var configured bool
 	if p.inbox, configured = l.inPeer(p.inbox, request.Peer); !configured {
-		return p, fmt.Errorf("peer %q is not configured: %w", request.Peer, ErrNotFound)
+		return p, fmt.Errorf("peer %q is not configured: %w", request.Peer, ledgerdb.ErrNotFound)
 	}
 	return p, nil
 }
@@ -124,7 +124,7 @@ func (p *refillPlan) find(ctx context.Context) error {
 		return err
 	}
 	if !p.history.Known && !request.New {
-		return fmt.Errorf("consumer %q of topic %q: %w", request.name(), request.Topic, ErrNotFound)
+		return fmt.Errorf("consumer %q of topic %q: %w", request.name(), request.Topic, ledgerdb.ErrNotFound)
 	}
 	rows, ids, err := p.selectRows(ctx)
 	if err != nil {
@@ -329,7 +329,7 @@ func (p *refillPlan) nothingSent() error {
 	if len(p.report.Unread) > 0 {
 		why += " (" + strings.Join(p.report.Unread[:min(len(p.report.Unread), maxFirst)], "; ") + ")"
 	}
-	return fmt.Errorf("topic %q: the outbox has no event that was sent to it%s: %w", p.request.Topic, why, ErrNotFound)
+	return fmt.Errorf("topic %q: the outbox has no event that was sent to it%s: %w", p.request.Topic, why, ledgerdb.ErrNotFound)
 }
 
 // arrange sorts the events of each key by their places. The scan has that order only within a shard, and without scheduled events.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -37,7 +38,7 @@ func TestForgedReceiptsAreRepairedAndOnlyWhatIsNamedIsSent(t *testing.T) {
 	require.Equal(t, sorted(f.forged), missing(report))
 
 	_, err := s.ledger(config).Repair(t.Context(), s.publisher(), ledger.RepairRequest{EventIDs: []string{"unknown"}, By: operator})
-	require.ErrorIs(t, err, ledger.ErrNotFound)
+	require.ErrorIs(t, err, ledgerdb.ErrNotFound)
 	two := int64(3)
 	_, err = s.ledger(config).Repair(t.Context(), s.publisher(), ledger.RepairRequest{Expect: &two, By: operator})
 	require.ErrorIs(t, err, inbox.ErrUnexpectedCount)
@@ -109,7 +110,7 @@ func TestARepairWhoseDriverDiesIsTakenUpAndSendsNothingElseTwice(t *testing.T) {
 	require.EqualValues(t, 14, report.Sent, "six had a receipt")
 	require.EqualValues(t, 6, report.Skipped)
 	close(frozen.release)
-	require.ErrorIs(t, <-died, ledger.ErrRepairLost)
+	require.ErrorIs(t, <-died, ledgerdb.ErrRepairLost)
 
 	twice := 0
 	copies := s.copies()
@@ -214,7 +215,7 @@ func TestARefusedEventEndsTheRepairAndIsNamed(t *testing.T) {
 	config := ledger.Config{Connection: s.connection()}
 	s.run(config)
 	report, err := s.ledger(config).Repair(t.Context(), refusing{s.publisher(), eventID("o0", 3)}, ledger.RepairRequest{By: operator, PerSecond: 1e6})
-	require.ErrorIs(t, err, ledger.ErrRefused)
+	require.ErrorIs(t, err, ledgerdb.ErrRefused)
 	require.ErrorContains(t, err, eventID("o0", 3))
 	require.ErrorContains(t, err, "repair again")
 	require.Equal(t, []int64{2, 1, 1, 0}, []int64{report.Sent, report.Skipped, report.Failed, report.Waiting})

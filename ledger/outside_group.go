@@ -18,7 +18,7 @@ import (
 var readerMarkSQL string
 
 // Reader is a consumer group whose database you cannot ask, or which has none. It counts by its committed offsets: an event below
-// them is StateOffsetCommitted. That is weaker evidence than an inbox row. A commit does not show a dead letter, a lost effect or an
+// them is "offset_committed". That is weaker evidence than an inbox row. A commit does not show a dead letter, a lost effect or an
 // offset that someone has moved. Use a Peer where you can.
 //
 // A group without offsets has read nothing, also if they have expired. A record that Kafka deletes before a run has seen the group

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/sending"
 	"github.com/millrace-go/millrace/ledger/internal/successor"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
@@ -29,7 +30,7 @@ type lackedEvent struct {
 	Topic string `json:"topic"`
 }
 
-// excuseCompacted finds the events of a page that have StateCompacted. The keys of the result are "CONSUMER/EVENT_ID". See hear for
+// excuseCompacted finds the events of a page that are "compacted". The keys of the result are "CONSUMER/EVENT_ID". See hear for
 // page and args.
 func (r *run) excuseCompacted(ctx context.Context, read reader, heard []outsideEvent, page string, args []any) (map[string]string, error) {
 	excused := map[string]string{}
@@ -58,7 +59,7 @@ func (r *run) excuseCompacted(ctx context.Context, read reader, heard []outsideE
 				}
 				if overtaken {
 					mu.Lock()
-					excused[t.Consumer+"/"+e.ID] = StateCompacted
+					excused[t.Consumer+"/"+e.ID] = ledgerdb.StateCompacted
 					mu.Unlock()
 				}
 			}
@@ -106,7 +107,7 @@ func (r *run) hasFinished(ctx context.Context, t topicReader, ids []string) (fin
 		states, err = r.outside[t.Witness].States(ctx, witness.Reader{Name: t.Consumer, Topic: t.Topic}, events)
 	}
 	for _, state := range states {
-		finished = append(finished, state == StateDone || state == StateDiscarded || state == StateSuperseded)
+		finished = append(finished, state == ledgerdb.StateDone || state == ledgerdb.StateDiscarded || state == ledgerdb.StateSuperseded)
 	}
 	return finished, err
 }

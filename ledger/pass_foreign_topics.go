@@ -93,7 +93,7 @@ type pastLosses struct {
 func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, err error) {
 	past.topic = topic
 	elsewhere := func(f Finding) bool { return f.Topic != topic }
-	if past.named, err = findings(ctx, r.db, r.query(findingsSQL), r.id, KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
+	if past.named, err = findings(ctx, r.db, r.query(ledgerdb.FindingsSQL), r.id, KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
 		return past, err
 	}
 	if past.findings, err = r.current(ctx, KindBehindLog); err != nil {
@@ -101,7 +101,7 @@ func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, er
 	}
 	past.named, past.findings = slices.DeleteFunc(past.named, elsewhere), slices.DeleteFunc(past.findings, elsewhere)
 	before, err := r.stored(ctx, "", true)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, ledgerdb.ErrNotFound) {
 		return past, nil
 	}
 	if err != nil {
@@ -129,7 +129,9 @@ func (r *run) lostInputs(ctx context.Context, past pastLosses, marks trailMarks,
 		mark.Checked = min(max(then.Checked, t.below), t.End)
 		for _, s := range lost {
 			f := t.behindLog(s)
-			settled := func(e Finding) bool { return e.Subject == f.Subject && e.State == FindingExplained && s.End <= t.below }
+			settled := func(e Finding) bool {
+				return e.Subject == f.Subject && e.State == ledgerdb.FindingExplained && s.End <= t.below
+			}
 			if slices.ContainsFunc(past.findings, settled) {
 				continue
 			}

@@ -279,14 +279,14 @@ func (f fate) outcome(source string, o Operation) (string, []Finding) {
 	finding := Finding{Source: source, AggregateType: o.AggregateType, AggregateID: o.AggregateID, AggregateVersion: o.AggregateVersion, CommittedAt: &o.CommittedAt}
 	switch {
 	case o.Failure != "" && f.Events:
-		return StateFailedBySource, nil
+		return ledgerdb.StateFailedBySource, nil
 	case o.Failure != "": // this marker keeps the version pass from reporting a gap
-		finding.Kind, finding.Subject, finding.State = KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), FindingPart
+		finding.Kind, finding.Subject, finding.State = KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), ledgerdb.FindingPart
 		finding.Detail = "the operation failed, and needs no event"
-		return StateFailedBySource, []Finding{finding}
+		return ledgerdb.StateFailedBySource, []Finding{finding}
 	case !f.Events:
 		finding.Kind, finding.Subject, finding.OperationID, finding.Detail = KindNoIntent, source+"/"+o.ID, o.ID, "committed without an event"
-		return StateNoEvent, []Finding{finding}
+		return ledgerdb.StateNoEvent, []Finding{finding}
 	}
 	return *f.State, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 var (
@@ -202,7 +203,7 @@ func (r *run) fenced(ctx context.Context, f func(tx *sql.Tx) error) error {
 	return postgres.Tx{}.Run(ctx, r.db, func(tx *sql.Tx) error {
 		switch err := tx.QueryRowContext(ctx, r.query(limits.In(fenceSQL)), r.id, r.lease.Until, r.anchor).Scan(new(string)); {
 		case errors.Is(err, sql.ErrNoRows):
-			return ErrLost
+			return ledgerdb.ErrLost
 		case err != nil:
 			return err
 		}

@@ -92,7 +92,7 @@ func (l *Ledger) begin(ctx context.Context, incremental bool) (*run, error) {
 	if err != nil {
 		return nil, err
 	}
-	held := lease.OnRow(l.db, l.query(renewSQL), l.config.Lease, ErrLost)
+	held := lease.OnRow(l.db, l.query(renewSQL), l.config.Lease, ledgerdb.ErrLost)
 	r := &run{Ledger: l, lease: held, outside: l.witnesses(), searches: map[topicReader]*successor.Search{}, readEarly: map[string]spans{}}
 	err = untimedTx.Run(ctx, l.db, func(tx *sql.Tx) error {
 		if err := postgres.OnlyRow(ctx, tx, beginLockSQL, l.config.Schema, "ledger_control"); err != nil {
@@ -127,7 +127,7 @@ func requirePrimary(ctx context.Context, db postgres.Executor) error {
 		return err
 	}
 	if standby {
-		return ErrStandby
+		return ledgerdb.ErrStandby
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (l *Ledger) beginNew(ctx context.Context, tx *sql.Tx, lsn string, wanted pl
 	var foreign bool
 	err = tx.QueryRowContext(ctx, l.query(beginSQL), id, l.config.Margin.Milliseconds(), l.config.Lease.Milliseconds(), string(p), lsn, wanted.Incremental).Scan(&foreign)
 	if err == nil && foreign {
-		err = ErrForeign
+		err = ledgerdb.ErrForeign
 	}
 	return id, err
 }
@@ -274,7 +274,7 @@ func (r *run) caughtUp(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-deadline.C:
-			return fmt.Errorf("%w (transaction %s, %s)", ErrReplicaBehind, xid, r.config.ReplicaWait)
+			return fmt.Errorf("%w (transaction %s, %s)", ledgerdb.ErrReplicaBehind, xid, r.config.ReplicaWait)
 		case <-poll.C:
 		}
 	}

@@ -94,7 +94,7 @@ func (r *run) end(ctx context.Context) (Report, error) {
 		}
 		return r.done(ctx, tx, &report)
 	})
-	if errors.Is(err, ErrSum) {
+	if errors.Is(err, ledgerdb.ErrSum) {
 		err = r.fail(ctx, &report, err)
 	}
 	return report, err
@@ -106,8 +106,8 @@ func (r *run) done(ctx context.Context, tx *sql.Tx, report *Report) error {
 	if err != nil {
 		return err
 	}
-	report.State, report.Balanced = RunDone, report.AnomaliesTotal == 0
-	if report.Anomalies, err = findings(ctx, tx, r.query(findingsSQL), r.id, "", "", true, 0, ledgerdb.MaxPage); err != nil {
+	report.State, report.Balanced = ledgerdb.RunDone, report.AnomaliesTotal == 0
+	if report.Anomalies, err = findings(ctx, tx, r.query(ledgerdb.FindingsSQL), r.id, "", "", true, 0, ledgerdb.MaxPage); err != nil {
 		return err
 	}
 	document, err := json.Marshal(report)
@@ -222,27 +222,27 @@ func (r *run) sliceRuns(report Report, next proof) int64 {
 // report returns a report with only the facts of the plan.
 func (p plan) report() Report {
 	return Report{
-		State: RunRunning, States: map[string]int64{}, Categories: categorize(nil), Sources: []SourceReport{}, Consumers: []ConsumerReport{},
+		State: ledgerdb.RunRunning, States: map[string]int64{}, Categories: categorize(nil), Sources: []SourceReport{}, Consumers: []ConsumerReport{},
 		Topics: p.Topics, OpenTransactions: p.OpenTransactions, Anomalies: []Finding{}, Incremental: p.Incremental && p.Base != nil,
 		Peers: p.peerReports(), Broker: p.Broker,
 	}
 }
 
-// checkSum returns ErrSum if the independent count differs from the events and operations that were classified.
+// checkSum returns ledgerdb.ErrSum if the independent count differs from the events and operations that were classified.
 func checkSum(report Report, parts map[string]*part) error {
 	judged, counted := parts[partKey(ledgerdb.PassEvent, "")].counts.Events, parts[partKey(ledgerdb.PassCount, "")].counts.Events
 	switch {
 	case judged != counted:
-		return fmt.Errorf("%w: the run classified %d events, but counted %d in the outbox", ErrSum, judged, counted)
+		return fmt.Errorf("%w: the run classified %d events, but counted %d in the outbox", ledgerdb.ErrSum, judged, counted)
 	case report.Sum != report.Operations:
-		return fmt.Errorf("%w: the categories add up to %d, but there are %d operations", ErrSum, report.Sum, report.Operations)
+		return fmt.Errorf("%w: the categories add up to %d, but there are %d operations", ledgerdb.ErrSum, report.Sum, report.Operations)
 	}
 	return nil
 }
 
 // fail stores the run as failed and returns reason.
 func (r *run) fail(ctx context.Context, report *Report, reason error) error {
-	report.State, report.Error = RunFailed, reason.Error()
+	report.State, report.Error = ledgerdb.RunFailed, reason.Error()
 	report.Seconds = time.Since(report.Watermark.Time).Seconds()
 	document, err := json.Marshal(report)
 	if err != nil {

@@ -83,7 +83,7 @@ func TestAStandbyTakesNoWatermarkAndGivesEvidenceOnceItHasIt(t *testing.T) {
 	l, err := ledger.New(left, s.config(), nil)
 	require.NoError(t, err)
 	_, err = l.Run(t.Context())
-	require.ErrorIs(t, err, ledger.ErrStandby)
+	require.ErrorIs(t, err, ledgerdb.ErrStandby)
 
 	s.settled()
 	stray := s.record("stray", "{}")
@@ -91,7 +91,7 @@ func TestAStandbyTakesNoWatermarkAndGivesEvidenceOnceItHasIt(t *testing.T) {
 	config := s.config()
 	config.Replica, config.ReplicaWait = left, 100*time.Millisecond
 	_, err = s.ledger(config).Run(t.Context())
-	require.ErrorIs(t, err, ledger.ErrReplicaBehind)
+	require.ErrorIs(t, err, ledgerdb.ErrReplicaBehind)
 	require.ErrorContains(t, err, "ReplicaWait")
 
 	config.Replica, config.ReplicaWait = follower, soon

@@ -32,7 +32,7 @@ func TestARunThatIsInterruptedInAnyPassGoesOnElsewhereAndSaysTheSame(t *testing.
 		s.interruptIn(config, pass)
 		interrupted, err := s.ledger(config).Report(t.Context(), "")
 		require.NoError(t, err)
-		require.Equal(t, ledger.RunRunning, interrupted.State)
+		require.Equal(t, ledgerdb.RunRunning, interrupted.State)
 		got := s.run(config)
 		require.Equal(t, interrupted.RunID, got.RunID, "another run was begun after %s", pass)
 		require.Equal(t, byKind(comparable(want).Anomalies), byKind(comparable(got).Anomalies), pass)

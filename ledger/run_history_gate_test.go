@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/findings"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -63,7 +64,7 @@ func TestADatabaseOfFormat26KeepsItsFindings(t *testing.T) {
 	report := s.incremental(config)
 	require.Equal(t, bothLost[1:], found(report))
 	require.EqualValues(t, 1, report.Expired)
-	listed, err := s.ledger(config).Findings(t.Context(), before.RunID, ledger.FindingFilter{})
+	listed, err := findings.List(t.Context(), s.db, "", before.RunID, findings.Filter{})
 	require.NoError(t, err)
 	require.Equal(t, before.Anomalies, listed)
 	require.EqualValues(testkit.Promise(t), 4, s.clean(retention.Config{}).Deleted["outbox"])
@@ -234,7 +235,7 @@ func TestExplainAllTakesAKindOrATopic(t *testing.T) {
 		return n
 	}
 	for request, want := range map[*ledgerdb.ExplainRequest]error{
-		{Topic: "another", By: by}:                      ledger.ErrNotFound,
+		{Topic: "another", By: by}:                      ledgerdb.ErrNotFound,
 		{Topic: s.topic, Expect: new(int64(2)), By: by}: inbox.ErrUnexpectedCount,
 	} {
 		_, err := store.ExplainAll(t.Context(), *request)

@@ -64,7 +64,7 @@ func TestAReplacedDriverWritesNothing(t *testing.T) {
 			}
 		}
 		_, err := s.ledger(config).Run(t.Context())
-		require.ErrorIs(t, err, ledger.ErrLost, name)
+		require.ErrorIs(t, err, ledgerdb.ErrLost, name)
 		require.Zero(t, value[int](s, `select count(*) from millrace.ledger_part where pass = 'receipt'`), name)
 	}
 }

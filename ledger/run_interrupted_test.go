@@ -49,13 +49,13 @@ func TestCountsThatDoNotAgreeFailTheRun(t *testing.T) {
 				}
 			}
 			report, err := s.ledger(c).Run(t.Context())
-			require.ErrorIs(t, err, ledger.ErrSum)
+			require.ErrorIs(t, err, ledgerdb.ErrSum)
 			require.ErrorContains(t, err, "classified 20 events, but counted 19")
-			require.Equal(t, ledger.RunFailed, report.State)
+			require.Equal(t, ledgerdb.RunFailed, report.State)
 			require.False(t, report.Balanced)
 			stored, err := s.ledger(c).Report(t.Context(), report.RunID)
 			require.NoError(t, err)
-			require.Equal(t, ledger.RunFailed, stored.State)
+			require.Equal(t, ledgerdb.RunFailed, stored.State)
 			require.Contains(t, stored.Error, "counted 19")
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/ledger/internal/incarnations"
 )
@@ -337,7 +338,7 @@ func (r *run) storePlan(ctx context.Context) error {
 	}
 	n, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(planStoreSQL), r.id, r.lease.Until, string(p)))
 	if err == nil && n == 0 {
-		err = ErrLost
+		err = ledgerdb.ErrLost
 	}
 	return err
 }

@@ -19,7 +19,7 @@ import (
 // Report is the result of a run. The report of an unfinished run has only the fields known so far.
 type Report struct {
 	RunID     string     `json:"run_id"`
-	State     string     `json:"state"`
+	State     string     `json:"state"`           // "running", "done", "failed" or "abandoned"
 	Error     string     `json:"error,omitempty"` // why it failed
 	Watermark Watermark  `json:"watermark"`
 	Since     *time.Time `json:"since"` // operations before were proven by earlier runs; nil = all are in this one
@@ -31,7 +31,7 @@ type Report struct {
 	Sum        int64              `json:"sum"`        // of the categories
 	Balanced   bool               `json:"balanced"`   // Sum equals Operations and no finding is open
 	Categories map[Category]int64 `json:"categories"`
-	States     map[string]int64   `json:"states"`
+	States     map[string]int64   `json:"states"` // finer than Categories, such as "awaiting" or "dead"
 	Sources    []SourceReport     `json:"sources"`
 	Consumers  []ConsumerReport   `json:"consumers"`
 	Topics     []TopicReport      `json:"topics"`
@@ -69,14 +69,6 @@ type Report struct {
 	SliceSeconds float64 `json:"slice_seconds"`
 }
 
-// The states of runs.
-const (
-	RunRunning   = "running"
-	RunDone      = "done"
-	RunFailed    = "failed"    // its counts did not add up
-	RunAbandoned = "abandoned" // it was interrupted and cannot be resumed
-)
-
 // Watermark is the moment that a run describes.
 type Watermark struct {
 	Time     time.Time `json:"time"`
@@ -97,57 +89,33 @@ const (
 	Unknown          Category = "unknown"           // the evidence contradicts itself, or a peer cannot be asked
 )
 
-// The states within the categories. An operation with several events has the state of its least advanced event.
-const (
-	StateNoEvent        = "no_event"
-	StateFailedBySource = "failed_by_source"
-	StateDiscarded      = "discarded"
-	StateSuperseded     = "superseded"
-	StateDone           = "done"
-	StateAwaiting       = "awaiting"    // no inbox row yet
-	StateExpired        = "expired"     // no inbox row, and the topic deleted the record: use Ledger.Refill
-	StateNoConsumer     = "no_consumer" // nobody reads the topic, and the record has not expired
-	StateParked         = "parked"
-	StateBlocked        = "blocked"
-	StateDead           = "dead"
-	StatePending        = "pending"
-	StateScheduled      = "scheduled"
-	StateRetrying       = "retrying"
-	StateRelayBlocked   = "relay_blocked"
-	StateQuarantined    = "quarantined"
-	StateMissing        = "missing" // acknowledged, and not in the topic
-	StateUnknown        = "unknown" // a peer that reads the topic cannot be asked
-)
-
-// StateOffsetCommitted is Consumed on weaker evidence: for at least one Reader, only its committed offset says so.
-const StateOffsetCommitted = "offset_committed"
-
-// StateCompacted is Consumed without an inbox row: the topic is compacted, and the consumer has finished a later event of the key instead.
-const StateCompacted = "compacted"
-
 // categories maps each state to its category.
 var categories = map[string]Category{
-	StateNoEvent: NoIntent,
+	ledgerdb.StateNoEvent: NoIntent,
 
-	StateFailedBySource: KnownFailure, StateDiscarded: KnownFailure, StateSuperseded: KnownFailure,
+	ledgerdb.StateFailedBySource: KnownFailure, ledgerdb.StateDiscarded: KnownFailure, ledgerdb.StateSuperseded: KnownFailure,
 
-	StateDone: Consumed, StateOffsetCommitted: Consumed, StateCompacted: Consumed,
+	ledgerdb.StateDone: Consumed, ledgerdb.StateOffsetCommitted: Consumed, ledgerdb.StateCompacted: Consumed,
 
-	StateAwaiting: PublishedPending, StateExpired: PublishedPending, StateNoConsumer: PublishedPending, StateParked: PublishedPending,
-	StateBlocked: PublishedPending, StateDead: PublishedPending,
+	ledgerdb.StateAwaiting: PublishedPending, ledgerdb.StateExpired: PublishedPending,
+	ledgerdb.StateNoConsumer: PublishedPending, ledgerdb.StateParked: PublishedPending,
+	ledgerdb.StateBlocked: PublishedPending, ledgerdb.StateDead: PublishedPending,
 
-	StatePending: NotPublished, StateScheduled: NotPublished, StateRetrying: NotPublished, StateRelayBlocked: NotPublished,
-	StateQuarantined: NotPublished,
+	ledgerdb.StatePending: NotPublished, ledgerdb.StateScheduled: NotPublished,
+	ledgerdb.StateRetrying: NotPublished, ledgerdb.StateRelayBlocked: NotPublished,
+	ledgerdb.StateQuarantined: NotPublished,
 
-	StateMissing: Unknown, StateUnknown: Unknown,
+	ledgerdb.StateMissing: Unknown, ledgerdb.StateUnknown: Unknown,
 }
 
 // leastFarFirst lists the states of events from least to most advanced. If several states apply, the first in this list
 // counts.
 var leastFarFirst = []string{
-	StateMissing, StateUnknown, StateQuarantined, StateRelayBlocked, StateRetrying, StateScheduled, StatePending,
-	StateDead, StateParked, StateBlocked, StateExpired, StateAwaiting, StateNoConsumer, StateDiscarded, StateSuperseded,
-	StateCompacted, StateOffsetCommitted, StateDone,
+	ledgerdb.StateMissing, ledgerdb.StateUnknown, ledgerdb.StateQuarantined,
+	ledgerdb.StateRelayBlocked, ledgerdb.StateRetrying, ledgerdb.StateScheduled, ledgerdb.StatePending,
+	ledgerdb.StateDead, ledgerdb.StateParked, ledgerdb.StateBlocked, ledgerdb.StateExpired,
+	ledgerdb.StateAwaiting, ledgerdb.StateNoConsumer, ledgerdb.StateDiscarded, ledgerdb.StateSuperseded,
+	ledgerdb.StateCompacted, ledgerdb.StateOffsetCommitted, ledgerdb.StateDone,
 }
 
 // categorize sums the states by category and returns every category. An unrecognised state counts as Unknown.
@@ -243,13 +211,10 @@ type ObjectiveReport struct {
 	OldestPendingMS int64   `json:"oldest_pending_ms"`
 }
 
-// Met reports whether the share of events published in time reaches the target.
-func (o ObjectiveReport) Met() bool { return o.Ratio >= o.Target }
-
 //go:embed sql/stored.sql
 var storedSQL string
 
-// Report returns the report of a run, or ErrNotFound. An empty runID means the newest run. The report includes explanations given
+// Report returns the report of a run, or inbox.ErrNotFound. An empty runID means the newest run. The report includes explanations given
 // after the run ended. It is incomplete if the run is not done.
 func (l *Ledger) Report(ctx context.Context, runID string) (Report, error) {
 	return l.storedReport(ctx, runID, false)
@@ -274,7 +239,7 @@ func (l *Ledger) storedReport(ctx context.Context, runID string, done bool) (Rep
 		}
 	}
 	report.State, report.Error, report.Balanced, report.AnomaliesTotal, report.Explained = s.state, s.failure, s.balanced, s.open, s.explained
-	report.Anomalies, err = findings(ctx, l.db, l.query(findingsSQL), s.id, "", "", true, 0, ledgerdb.MaxPage)
+	report.Anomalies, err = findings(ctx, l.db, l.query(ledgerdb.FindingsSQL), s.id, "", "", true, 0, ledgerdb.MaxPage)
 	if err != nil {
 		return Report{}, fmt.Errorf("ledger: report: %w", err)
 	}
@@ -298,14 +263,14 @@ func (l *Ledger) stored(ctx context.Context, runID string, done bool) (storedRun
 	if runID != "" {
 		parsed, err := uuid.Parse(runID)
 		if err != nil {
-			return s, fmt.Errorf("run %q: %w", runID, ErrNotFound)
+			return s, fmt.Errorf("run %q: %w", runID, ledgerdb.ErrNotFound)
 		}
 		runID = parsed.String()
 	}
 	err := postgres.QueryRow(ctx, l.db, l.query(storedSQL), runID, done).Scan(&s.id, &s.state, &s.watermark.Snapshot, &s.watermark.LSN, &s.watermark.Time, &s.since,
 		&s.plan, &s.report, &s.failure, &s.balanced, &s.open, &s.explained, &s.seconds)
 	if errors.Is(err, sql.ErrNoRows) {
-		err = fmt.Errorf("run %q: %w", runID, ErrNotFound)
+		err = fmt.Errorf("run %q: %w", runID, ledgerdb.ErrNotFound)
 	}
 	return s, err
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/findings"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -144,7 +146,7 @@ func TestTheObjectiveCountsWhatWasAcknowledgedLate(t *testing.T) {
 	require.EqualValues(t, 10, o.Published, "those of the window")
 	require.EqualValues(t, 1, o.Late)
 	require.InDelta(t, 0.9, o.Ratio, 1e-9)
-	require.False(t, o.Met())
+	require.Less(t, o.Ratio, o.Target)
 	require.Zero(t, o.OldestPendingMS)
 }
 
@@ -154,7 +156,7 @@ func TestRowsOfAnotherClusterAreNotPassedOver(t *testing.T) {
 	s.changes("o", 2, 1)
 	s.exec(`update millrace.outbox set xid = '99999999' where event_id = 'o1-v1'`)
 	_, err := s.ledger(s.bare()).Run(t.Context())
-	require.ErrorIs(t, err, ledger.ErrForeign)
+	require.ErrorIs(t, err, ledgerdb.ErrForeign)
 	require.Zero(t, value[int](s, `select count(*) from millrace.ledger_run`))
 }
 
@@ -175,7 +177,7 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 		return schedule.Stats().Last
 	}
 	require.False(t, scheduled().Balanced)
-	require.ErrorIs(t, s.store().Explain(t.Context(), "extra_in_topic", "nothing/0/0", by), ledger.ErrNotFound)
+	require.ErrorIs(t, s.store().Explain(t.Context(), "extra_in_topic", "nothing/0/0", by), ledgerdb.ErrNotFound)
 	require.ErrorContains(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), noReason), "Reason")
 	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), by))
 	require.NoError(t, s.store().Explain(t.Context(), "extra_in_topic", place(stray), by), "again")
@@ -190,9 +192,9 @@ func TestExplainedFindingsDoNotCount(t *testing.T) {
 	require.True(t, after.Balanced)
 	require.EqualValues(t, 1, after.Explained)
 	require.Zero(t, after.AnomaliesTotal)
-	require.Equal(t, ledger.FindingExplained, after.Anomalies[0].State)
+	require.Equal(t, ledgerdb.FindingExplained, after.Anomalies[0].State)
 	require.Equal(t, before.Anomalies[0].FoundAt, after.Anomalies[0].FoundAt, "since when it is there")
-	list, err := l.Findings(t.Context(), "", ledger.FindingFilter{State: ledger.FindingExplained})
+	list, err := findings.List(t.Context(), s.db, "", "", findings.Filter{State: ledgerdb.FindingExplained})
 	require.NoError(t, err)
 	require.Len(t, list, 1)
 	s.exec(`update millrace.ledger_run set state = 'failed', balanced = null where id = $1`, after.RunID)
@@ -212,7 +214,7 @@ func TestAnEventThatWasPublishedUnderAnotherIDIsOneFinding(t *testing.T) {
 	s.produce(record)
 	report := s.run(s.bare())
 	require.Equal(t, []string{"missing_in_topic o-v1"}, found(report))
-	list, err := s.ledger(s.bare()).Findings(t.Context(), report.RunID, ledger.FindingFilter{State: ledger.FindingPart})
+	list, err := findings.List(t.Context(), s.db, "", report.RunID, findings.Filter{State: ledgerdb.FindingPart})
 	require.NoError(t, err)
 	require.Len(t, list, 1)
 	require.Equal(t, ledger.KindSecondID, list[0].Kind)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -144,7 +145,7 @@ func TestTheSwitchHidesNoLossAndLeavesNoRow(t *testing.T) {
 	s.receive("projector", "found", "unnoticed")
 	report := s.run(onKafka)
 	require.True(t, report.Balanced)
-	require.Equal(t, map[string]int64{ledger.StateDone: 4}, report.States)
+	require.Equal(t, map[string]int64{ledgerdb.StateDone: 4}, report.States)
 	s.sweep(keepsNothing)
 	s.sweep(keepsNothing)
 	for _, table := range []string{"outbox", "outbox_log", "inbox"} {

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -46,12 +45,6 @@ type WatchConfig struct {
 	OnChange func(ctx context.Context, level Level, oldest time.Duration)
 }
 
-// WatchStats is the result of a Watch's latest check.
-type WatchStats struct {
-	Level  Level
-	Oldest time.Duration
-}
-
 func (c *WatchConfig) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Interval = cmp.Or(c.Interval, 30*time.Second)
@@ -83,9 +76,7 @@ type Watch struct {
 	logger   watermill.LoggerAdapter
 	operator *outbox.Operator
 	loop     *loop.Loop
-
-	mu    sync.Mutex
-	stats WatchStats
+	level    Level // of the latest check; only Run uses it
 }
 
 // NewWatch returns a Watch on db. It runs no statement, and you close db. A nil logger logs nothing.
@@ -143,13 +134,6 @@ func (w *Watch) run(ctx context.Context) {
 	}
 }
 
-// Stats returns the result of the latest check.
-func (w *Watch) Stats() WatchStats {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.stats
-}
-
 func (w *Watch) judge(ctx context.Context, oldest time.Duration) {
 	level := OnTime
 	switch {
@@ -158,13 +142,10 @@ func (w *Watch) judge(ctx context.Context, oldest time.Duration) {
 	case oldest > w.config.AlertAfter:
 		level = Late
 	}
-	w.mu.Lock()
-	before := w.stats.Level
-	w.stats = WatchStats{Level: level, Oldest: oldest}
-	w.mu.Unlock()
-	if level == before {
+	if level == w.level {
 		return
 	}
+	w.level = level
 	fields := watermill.LogFields{"oldest_pending": oldest.Round(time.Second).String(), "level": string(level)}
 	if level == OnTime {
 		w.logger.Info("Events are published in time again", fields)

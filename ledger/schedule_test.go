@@ -3,6 +3,7 @@ package ledger_test
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,7 +134,6 @@ func TestAnEventThatWaitsTooLongIsToldOnceAtEachLevel(t *testing.T) {
 	require.Greater(t, c.oldest, 9*time.Minute)
 	s.exec("update millrace.outbox set created_at = created_at - interval '1 hour'")
 	require.Equal(t, ledger.Overdue, next().level)
-	require.Equal(t, ledger.Overdue, watch.Stats().Level)
 	s.relay()
 	require.Equal(t, ledger.OnTime, next().level)
 	cancel()
@@ -157,10 +157,13 @@ func TestAWatchSeesEventsThatAreParked(t *testing.T) {
 		s.exec(`update millrace.outbox set created_at = created_at - interval '3 hours'`)
 		s.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, state, blocks, due_at, created_at)
 		        select shard, position, event_id, topic, 'k', $1, true, case when $1 = 'retrying' then now() end, created_at from millrace.outbox`, state)
-		w, err := ledger.NewWatch(s.db, ledger.WatchConfig{Interval: tick}, nil)
+		var overdue atomic.Bool
+		w, err := ledger.NewWatch(s.db, ledger.WatchConfig{
+			Interval: tick, OnChange: func(_ context.Context, level ledger.Level, _ time.Duration) { overdue.Store(level == ledger.Overdue) },
+		}, nil)
 		require.NoError(t, err)
 		go w.Run(t.Context())
-		require.Eventually(t, func() bool { return w.Stats().Level == ledger.Overdue }, soon, tick, state)
+		require.Eventually(t, overdue.Load, soon, tick, state)
 		require.NoError(t, w.Close())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -72,7 +73,7 @@ func (s *shop) requireOvertaken(want bool) {
 	plan, err := s.ledgerAs(migrations.Operator).PlanRefill(s.t.Context(), ledger.RefillRequest{Consumer: "model", Topic: s.topic})
 	require.NoError(s.t, err)
 	require.EqualValues(s.t, 1, plan.Found)
-	assert.Equal(s.t, want, report.States[ledger.StateCompacted] == 1, "states: %v", report.States)
+	assert.Equal(s.t, want, report.States[ledgerdb.StateCompacted] == 1, "states: %v", report.States)
 	assert.Equal(s.t, want, len(plan.Warnings) > 0, "warnings: %q", plan.Warnings)
 }
 

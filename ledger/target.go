@@ -119,7 +119,7 @@ func (r *run) compareAll(ctx context.Context, target Target) error {
 // compareScope compares the aggregates that have events in the run's scope. One that is behind has a flagged event. Those that were
 // ahead have none, so they join the first page.
 func (r *run) compareScope(ctx context.Context, target Target) error {
-	ahead, err := findings(ctx, r.db, r.query(findingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
+	ahead, err := findings(ctx, r.db, r.query(ledgerdb.FindingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 )
 
 // CursorConfig configures a CursorCollector. The zero value is ready for use.
@@ -53,7 +54,7 @@ func NewCursorCollector(db *sql.DB, config CursorConfig) (*CursorCollector, erro
 	if db == nil {
 		return nil, errors.New("metrics: db is nil")
 	}
-	return &CursorCollector{db, config, describe("broker_postgres", "1 in a process whose broker is PostgreSQL."), longestWait("log"), newGroupGauges()}, nil
+	return &CursorCollector{db, config, scrape.Desc("broker_postgres", "1 in a process whose broker is PostgreSQL."), longestWait("log"), newGroupGauges()}, nil
 }
 
 // Describe implements prometheus.Collector.
@@ -67,7 +68,7 @@ func (c *CursorCollector) Describe(out chan<- *prometheus.Desc) {
 func (c *CursorCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
-	gauge := gaugesTo(out)
+	gauge := scrape.GaugesTo(out)
 	gauge(c.broker, 1)
 	consumers, err := groups.Cursors(ctx, c.db, c.config.Schema)
 	c.groups.collect(gauge, consumers, err == nil)

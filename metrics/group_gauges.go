@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	groups "github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 )
 
 // groupGauges show consumers from outside their processes. They are the same on each broker, so one set of alerts serves.
@@ -12,9 +13,9 @@ type groupGauges struct {
 }
 
 func newGroupGauges() groupGauges {
-	group := func(name, text string) *prometheus.Desc { return describe("group_"+name, text, "consumer", "topic") }
+	group := func(name, text string) *prometheus.Desc { return scrape.Desc("group_"+name, text, "consumer", "topic") }
 	return groupGauges{
-		measured:  describe("group_measured", "1 if this scrape could read the progress of all consumers."),
+		measured:  scrape.Desc("group_measured", "1 if this scrape could read the progress of all consumers."),
 		lag:       group("lag", "Records that the consumer has not committed."),
 		members:   group("members", "Members of the consumer that read the topic."),
 		committed: group("committed_offsets", "How far the consumer has committed; it changes while the consumer advances."),
@@ -24,13 +25,13 @@ func newGroupGauges() groupGauges {
 }
 
 func (g groupGauges) describe(out chan<- *prometheus.Desc) {
-	describeAll(out, g.measured, g.lag, g.members, g.committed, g.paused, g.missing)
+	scrape.DescribeAll(out, g.measured, g.lag, g.members, g.committed, g.paused, g.missing)
 }
 
-func (g groupGauges) collect(gauge gauge, consumers []groups.Consumer, complete bool) {
-	gauge(g.measured, truth(complete))
+func (g groupGauges) collect(gauge scrape.Gauge, consumers []groups.Consumer, complete bool) {
+	gauge(g.measured, scrape.Truth(complete))
 	for _, consumer := range consumers {
-		gauge(g.missing, truth(consumer.GroupMissing), consumer.Name, consumer.Topic)
+		gauge(g.missing, scrape.Truth(consumer.GroupMissing), consumer.Name, consumer.Topic)
 		if consumer.GroupMissing {
 			continue
 		}
@@ -41,6 +42,6 @@ func (g groupGauges) collect(gauge gauge, consumers []groups.Consumer, complete 
 		gauge(g.lag, float64(consumer.Lag()), consumer.Name, consumer.Topic)
 		gauge(g.members, float64(consumer.Members), consumer.Name, consumer.Topic)
 		gauge(g.committed, float64(committed), consumer.Name, consumer.Topic)
-		gauge(g.paused, truth(consumer.Paused), consumer.Name, consumer.Topic)
+		gauge(g.paused, scrape.Truth(consumer.Paused), consumer.Name, consumer.Topic)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/views/ledgermetrics"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
@@ -17,7 +18,7 @@ func panics[T any]() T { panic("a bug") }
 func TestAScrapeLeavesOutTheStatsThatPanic(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.NewRelayCollector(panics[outbox.Stats]), metrics.NewRetentionCollector(panics[retention.Stats]),
-		metrics.NewLedgerCollector(panics[ledger.ScheduleStats], panics[ledger.WatchStats]))
+		ledgermetrics.NewCollector(panics[ledger.ScheduleStats], panics[ledger.Level]))
 	families, err := registry.Gather()
 	require.NoError(t, err)
 	require.Empty(t, families)

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/calls"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 )
 
 // InboxConfig configures an InboxCollector. The zero value is ready for use.
@@ -95,37 +96,37 @@ func NewInboxCollector(db *sql.DB, config InboxConfig) (*InboxCollector, error) 
 	statement := func(raw string) string { return postgres.Statement(raw, config.Schema) }
 	return &InboxCollector{
 		db: db, config: config, aside: statement(asideSQL), replays: statement(replaysSQL), pauses: statement(pausesSQL),
-		paused: describe("inbox_paused_seconds", "For how long an operator has paused the consumer.", "consumer"),
-		skipped: describe("inbox_skipped_events", "Events that had no route and were skipped, among 10000 of each type, and whether the type has a route now.",
+		paused: scrape.Desc("inbox_paused_seconds", "For how long an operator has paused the consumer.", "consumer"),
+		skipped: scrape.Desc("inbox_skipped_events", "Events that had no route and were skipped, among 10000 of each type, and whether the type has a route now.",
 			"consumer", "topic", "event_type", "routed"),
-		measured: describe("inbox_measured", "1 if this scrape could count the parked, blocked and dead events, and the unknown calls."),
-		events:   describe("inbox_events", "Events that are parked, blocked or dead, by consumer and state, among 100000 of each state.", "consumer", "state"),
-		oldest:   describe("inbox_oldest_seconds", "How long the oldest event has been parked, blocked or dead, by consumer and state; 0 without any.", "consumer", "state"),
-		calls:    describe("inbox_unknown_calls", "External calls without an outcome whose event is no longer attempted, among 100000.", "consumer"),
+		measured: scrape.Desc("inbox_measured", "1 if this scrape could count the parked, blocked and dead events, and the unknown calls."),
+		events:   scrape.Desc("inbox_events", "Events that are parked, blocked or dead, by consumer and state, among 100000 of each state.", "consumer", "state"),
+		oldest:   scrape.Desc("inbox_oldest_seconds", "How long the oldest event has been parked, blocked or dead, by consumer and state; 0 without any.", "consumer", "state"),
+		calls:    scrape.Desc("inbox_unknown_calls", "External calls without an outcome whose event is no longer attempted, among 100000.", "consumer"),
 		wait:     longestWait("inbox"),
-		jobs:     describe("replay_jobs", "Replays that are not done, by state.", "state"),
-		replayed: describe("replay_events", "Events of the replays that are not done, by result, among 100000.", "result"),
+		jobs:     scrape.Desc("replay_jobs", "Replays that are not done, by state.", "state"),
+		replayed: scrape.Desc("replay_events", "Events of the replays that are not done, by result, among 100000.", "result"),
 	}, nil
 }
 
 // Describe implements prometheus.Collector.
 func (c *InboxCollector) Describe(out chan<- *prometheus.Desc) {
-	describeAll(out, c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls, c.wait)
+	scrape.DescribeAll(out, c.measured, c.events, c.oldest, c.jobs, c.replayed, c.paused, c.skipped, c.calls, c.wait)
 }
 
 // Collect queries the database and sends the results as metrics.
 func (c *InboxCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
-	gauge := gaugesTo(out)
+	gauge := scrape.GaugesTo(out)
 	c.collectPauses(ctx, gauge)
-	gauge(c.measured, truth(errors.Join(c.collectAside(ctx, gauge), c.collectCalls(ctx, gauge), c.collectWaits(ctx, gauge)) == nil))
+	gauge(c.measured, scrape.Truth(errors.Join(c.collectAside(ctx, gauge), c.collectCalls(ctx, gauge), c.collectWaits(ctx, gauge)) == nil))
 	c.collectReplays(ctx, gauge)
 	c.collectSkips(ctx, gauge)
 }
 
 // collectWaits exports the consumers with the longest waits, if there are more than MaxConsumers.
-func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) error {
+func (c *InboxCollector) collectWaits(ctx context.Context, gauge scrape.Gauge) error {
 	waits, err := groups.Waits(ctx, c.db, c.config.Schema)
 	if err != nil {
 		return err
@@ -140,7 +141,7 @@ func (c *InboxCollector) collectWaits(ctx context.Context, gauge gauge) error {
 	return nil
 }
 
-func (c *InboxCollector) collectSkips(ctx context.Context, gauge gauge) {
+func (c *InboxCollector) collectSkips(ctx context.Context, gauge scrape.Gauge) {
 	skips, err := roster.Skips(ctx, c.db, c.config.Schema, roster.SkipFilter{Most: maxSkips, Types: maxSkipSeries})
 	if err != nil {
 		return
@@ -150,7 +151,7 @@ func (c *InboxCollector) collectSkips(ctx context.Context, gauge gauge) {
 	}
 }
 
-func (c *InboxCollector) collectReplays(ctx context.Context, gauge gauge) {
+func (c *InboxCollector) collectReplays(ctx context.Context, gauge scrape.Gauge) {
 	values := make([]float64, len(replayStates)+len(replayResults))
 	if postgres.QueryRow(ctx, c.db, c.replays).Scan(pointers(values)...) != nil {
 		return
@@ -163,7 +164,7 @@ func (c *InboxCollector) collectReplays(ctx context.Context, gauge gauge) {
 	}
 }
 
-func (c *InboxCollector) collectPauses(ctx context.Context, gauge gauge) {
+func (c *InboxCollector) collectPauses(ctx context.Context, gauge scrape.Gauge) {
 	type pause struct {
 		consumer string
 		seconds  float64
@@ -177,7 +178,7 @@ func (c *InboxCollector) collectPauses(ctx context.Context, gauge gauge) {
 	}
 }
 
-func (c *InboxCollector) collectAside(ctx context.Context, gauge gauge) error {
+func (c *InboxCollector) collectAside(ctx context.Context, gauge scrape.Gauge) error {
 	type row struct {
 		consumer string
 		values   []float64
@@ -198,7 +199,7 @@ func (c *InboxCollector) collectAside(ctx context.Context, gauge gauge) error {
 	return nil
 }
 
-func (c *InboxCollector) collectCalls(ctx context.Context, gauge gauge) error {
+func (c *InboxCollector) collectCalls(ctx context.Context, gauge scrape.Gauge) error {
 	totals, err := calls.Count(ctx, c.db, c.config.Schema, c.config.MaxConsumers)
 	for _, t := range totals {
 		gauge(c.calls, float64(t.Calls), t.Consumer)

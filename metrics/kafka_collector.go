@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	groups "github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -67,7 +68,7 @@ func NewKafkaCollector(db *sql.DB, config KafkaConfig) (*KafkaCollector, error) 
 	if err != nil {
 		return nil, fmt.Errorf("metrics: Kafka client: %w", err)
 	}
-	return &KafkaCollector{db, config, client, describe("kafka_up", "1 if Kafka answered this scrape."), newGroupGauges()}, nil
+	return &KafkaCollector{db, config, client, scrape.Desc("kafka_up", "1 if Kafka answered this scrape."), newGroupGauges()}, nil
 }
 
 // Close closes the collector's connections to Kafka. You can call it more than once.
@@ -86,9 +87,9 @@ func (c *KafkaCollector) Describe(out chan<- *prometheus.Desc) {
 func (c *KafkaCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
-	gauge := gaugesTo(out)
+	gauge := scrape.GaugesTo(out)
 	up := ask.Ping(ctx, c.client) == nil
-	gauge(c.up, truth(up))
+	gauge(c.up, scrape.Truth(up))
 	if !up {
 		c.groups.collect(gauge, nil, false)
 		return

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/inspection"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -100,30 +101,30 @@ func NewOutboxCollector(db *sql.DB, config OutboxConfig) (*OutboxCollector, erro
 		db: db, config: config,
 		waiting: statement(inspection.WaitingSQL), waitingHeld: statement(waitingHeldSQL),
 		parked: statement(parkedSQL), fleet: statement(fleetSQL), top: statement(heldSQL), upkeep: statement(upkeepSQL),
-		up:            describe("database_up", "1 if PostgreSQL answered this scrape."),
-		pending:       describe("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),
-		oldest:        describe("outbox_oldest_pending_seconds", "Age of the oldest committed event that is neither sent nor parked, as far as the search for millrace_outbox_pending reaches."),
-		parkedEvents:  describe("outbox_parked", "Parked events, by state.", "state"),
-		oldestParked:  describe("outbox_oldest_parked_seconds", "For how long the oldest event has been parked, by state; 0 without any.", "state"),
-		live:          describe("outbox_live_relays", "Relays with a lease."),
-		shards:        describe("outbox_shards", "Shards there are."),
-		unowned:       describe("outbox_unowned_shards", "Shards without a live owner: nobody relays their events."),
-		takeovers:     describe("outbox_takeovers_without_progress", "Takeovers in a row after which nothing was sent, of the shard with the most."),
-		paused:        describe("outbox_paused", "What operators have paused, by kind.", "kind"),
-		held:          describe("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
-		heldFor:       describe("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
-		upkeepAt:      describe("upkeep_last_success_timestamp_seconds", "The start of the last finished reconciliation, or the end of the last retention pass, in any process; absent if never.", "role"),
-		balanced:      describe("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
-		timers:        describe("outbox_timers", "Timers that have not fired, by state, among 100000 of each state.", "state"),
-		series:        describe("outbox_series", "Series of recurring events, by state.", "state"),
-		overdueSeries: describe("outbox_series_overdue_seconds", "How long ago the oldest overdue series should have ticked; 0 without any."),
-		oldestTimer:   describe("outbox_oldest_timer_seconds", "How long ago the oldest overdue or refused timer was due, by state; 0 without any.", "state"),
+		up:            scrape.Desc("database_up", "1 if PostgreSQL answered this scrape."),
+		pending:       scrape.Desc("outbox_pending", "Committed events that are neither sent nor parked, of all relays. A lower bound: at most 100000 are counted, and of a held topic possibly only the first."),
+		oldest:        scrape.Desc("outbox_oldest_pending_seconds", "Age of the oldest committed event that is neither sent nor parked, as far as the search for millrace_outbox_pending reaches."),
+		parkedEvents:  scrape.Desc("outbox_parked", "Parked events, by state.", "state"),
+		oldestParked:  scrape.Desc("outbox_oldest_parked_seconds", "For how long the oldest event has been parked, by state; 0 without any.", "state"),
+		live:          scrape.Desc("outbox_live_relays", "Relays with a lease."),
+		shards:        scrape.Desc("outbox_shards", "Shards there are."),
+		unowned:       scrape.Desc("outbox_unowned_shards", "Shards without a live owner: nobody relays their events."),
+		takeovers:     scrape.Desc("outbox_takeovers_without_progress", "Takeovers in a row after which nothing was sent, of the shard with the most."),
+		paused:        scrape.Desc("outbox_paused", "What operators have paused, by kind.", "kind"),
+		held:          scrape.Desc("outbox_held_topics", "Topics nothing is sent to: paused, unavailable or stalled."),
+		heldFor:       scrape.Desc("outbox_topic_held_seconds", "For how long a topic has been held, for those held longest.", "topic", "reason"),
+		upkeepAt:      scrape.Desc("upkeep_last_success_timestamp_seconds", "The start of the last finished reconciliation, or the end of the last retention pass, in any process; absent if never.", "role"),
+		balanced:      scrape.Desc("upkeep_balanced", "1 if the newest reconciliation of any process balanced."),
+		timers:        scrape.Desc("outbox_timers", "Timers that have not fired, by state, among 100000 of each state.", "state"),
+		series:        scrape.Desc("outbox_series", "Series of recurring events, by state.", "state"),
+		overdueSeries: scrape.Desc("outbox_series_overdue_seconds", "How long ago the oldest overdue series should have ticked; 0 without any."),
+		oldestTimer:   scrape.Desc("outbox_oldest_timer_seconds", "How long ago the oldest overdue or refused timer was due, by state; 0 without any.", "state"),
 	}, nil
 }
 
 // Describe implements prometheus.Collector.
 func (c *OutboxCollector) Describe(out chan<- *prometheus.Desc) {
-	describeAll(out,
+	scrape.DescribeAll(out,
 		c.up, c.pending, c.oldest, c.parkedEvents, c.oldestParked, c.live, c.shards, c.unowned, c.takeovers, c.paused, c.held, c.heldFor,
 		c.upkeepAt, c.balanced, c.timers, c.oldestTimer, c.series, c.overdueSeries,
 	)
@@ -133,9 +134,9 @@ func (c *OutboxCollector) Describe(out chan<- *prometheus.Desc) {
 func (c *OutboxCollector) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
-	gauge := gaugesTo(out)
+	gauge := scrape.GaugesTo(out)
 	up := postgres.Ping(ctx, c.db) == nil
-	gauge(c.up, truth(up))
+	gauge(c.up, scrape.Truth(up))
 	if !up {
 		return
 	}
@@ -158,7 +159,7 @@ func (c *OutboxCollector) Collect(out chan<- prometheus.Metric) {
 }
 
 // collectUpkeep repeats what reconciliation and retention export, because their own metrics end with their process.
-func (c *OutboxCollector) collectUpkeep(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectUpkeep(ctx context.Context, gauge scrape.Gauge) {
 	var reconciled, cleaned sql.NullFloat64
 	var balanced sql.NullBool
 	if postgres.QueryRow(ctx, c.db, c.upkeep).Scan(&reconciled, &balanced, &cleaned) != nil {
@@ -166,14 +167,14 @@ func (c *OutboxCollector) collectUpkeep(ctx context.Context, gauge gauge) {
 	}
 	if reconciled.Valid {
 		gauge(c.upkeepAt, reconciled.Float64, "reconcile")
-		gauge(c.balanced, truth(balanced.Bool))
+		gauge(c.balanced, scrape.Truth(balanced.Bool))
 	}
 	if cleaned.Valid {
 		gauge(c.upkeepAt, cleaned.Float64, "retention")
 	}
 }
 
-func (c *OutboxCollector) collectWaiting(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectWaiting(ctx context.Context, gauge scrape.Gauge) {
 	var pending, oldest float64
 	err := waitingTx.Run(ctx, c.db, func(tx *sql.Tx) error {
 		var heldNotFound bool
@@ -194,7 +195,7 @@ func (c *OutboxCollector) collectWaiting(ctx context.Context, gauge gauge) {
 	}
 }
 
-func (c *OutboxCollector) collectParked(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectParked(ctx context.Context, gauge scrape.Gauge) {
 	events, oldest := map[string]float64{}, map[string]float64{}
 	err := postgres.Each(ctx, c.db, c.parked, nil, func(scan postgres.Scan) error {
 		var state string
@@ -212,7 +213,7 @@ func (c *OutboxCollector) collectParked(ctx context.Context, gauge gauge) {
 	}
 }
 
-func (c *OutboxCollector) collectTimers(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectTimers(ctx context.Context, gauge scrape.Gauge) {
 	t, err := timers.Count(ctx, c.db, c.config.Schema, maxPending)
 	if err != nil {
 		return
@@ -224,7 +225,7 @@ func (c *OutboxCollector) collectTimers(ctx context.Context, gauge gauge) {
 	gauge(c.oldestTimer, t.RefusedFor.Seconds(), timers.Refused)
 }
 
-func (c *OutboxCollector) collectSeries(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectSeries(ctx context.Context, gauge scrape.Gauge) {
 	t, err := timers.CountSeries(ctx, c.db, c.config.Schema)
 	if err != nil {
 		return
@@ -234,7 +235,7 @@ func (c *OutboxCollector) collectSeries(ctx context.Context, gauge gauge) {
 	gauge(c.overdueSeries, t.OverdueFor.Seconds())
 }
 
-func (c *OutboxCollector) collectHeld(ctx context.Context, gauge gauge) {
+func (c *OutboxCollector) collectHeld(ctx context.Context, gauge scrape.Gauge) {
 	type topic struct {
 		name, reason string
 		seconds, all float64

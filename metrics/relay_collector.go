@@ -3,6 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -65,8 +66,8 @@ func NewRelayCollector(stats func() outbox.Stats) *RelayCollector {
 	gauge("memory_bytes", "Size of the events in memory.", func(s outbox.Stats) float64 { return float64(s.Bytes) })
 	gauge("unanswered_seconds", "How long a topic has waited for any answer of the publisher.", func(s outbox.Stats) float64 { return s.Unanswered.Seconds() })
 	gauge("clock_offset_seconds", "By how much the database's clock is ahead of this process's.", func(s outbox.Stats) float64 { return s.ClockOffset.Seconds() })
-	gauge("registered", "1 while this relay has a lease.", func(s outbox.Stats) float64 { return truth(s.Registered) })
-	gauge("alive", "0 if the relay's loop does not move any longer.", func(s outbox.Stats) float64 { return truth(s.Alive) })
+	gauge("registered", "1 while this relay has a lease.", func(s outbox.Stats) float64 { return scrape.Truth(s.Registered) })
+	gauge("alive", "0 if the relay's loop does not move any longer.", func(s outbox.Stats) float64 { return scrape.Truth(s.Alive) })
 	return c
 }
 
@@ -75,12 +76,12 @@ func (c *RelayCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, n := range c.numbers {
 		out <- n.description
 	}
-	describeAll(out, c.parked, c.batch, c.latency, c.wakeUp)
+	scrape.DescribeAll(out, c.parked, c.batch, c.latency, c.wakeUp)
 }
 
 // Collect implements prometheus.Collector.
 func (c *RelayCollector) Collect(out chan<- prometheus.Metric) {
-	s, ok := readStats(c.stats)
+	s, ok := scrape.ReadStats(c.stats)
 	if !ok {
 		return
 	}
@@ -93,7 +94,7 @@ func (c *RelayCollector) Collect(out chan<- prometheus.Metric) {
 	out <- histogram(c.batch, s.BatchSizes)
 	out <- histogram(c.latency, s.Latency)
 	if s.Listens {
-		out <- prometheus.MustNewConstMetric(c.wakeUp, prometheus.GaugeValue, truth(s.Connected))
+		out <- prometheus.MustNewConstMetric(c.wakeUp, prometheus.GaugeValue, scrape.Truth(s.Connected))
 	}
 }
 

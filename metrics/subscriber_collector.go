@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -106,8 +107,8 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		lag:      name("lag", "Records that are not handled, or come after one that is not."),
 		oldest:   name("oldest_unfinished_seconds", "Age of the oldest record in memory that is not handled; 0 without any."),
 		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same place, without a good reason."),
-		measured: describe("consumer_measured", "1 if the broker answered all questions of this scrape about the consumer.", "consumer"),
-		joining:  describe("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
+		measured: scrape.Desc("consumer_measured", "1 if the broker answered all questions of this scrape about the consumer.", "consumer"),
+		joining:  scrape.Desc("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
 		wait:     longestWait("memory"),
 		reread:   name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
 		foreign:  name("foreign_offset", "1 if the partition was assigned at an offset that a consumer of another database committed."),
@@ -150,7 +151,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	describeAll(out, c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait)
+	scrape.DescribeAll(out, c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait)
 }
 
 // Collect reads the subscribers' statistics and sends them as metrics.
@@ -169,7 +170,7 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	waits := map[[2]string]time.Duration{} // by consumer and topic
-	for key, sum := range c.ask(gaugesTo(out)) {
+	for key, sum := range c.ask(scrape.GaugesTo(out)) {
 		of := [2]string{key.consumer, key.topic}
 		waits[of] = max(waits[of], sum.OldestUnfinished)
 		gauge(c.stalled, sum.stalled.Seconds(), key)
@@ -185,12 +186,12 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	for of, wait := range waits {
-		gaugesTo(out)(c.wait, wait.Seconds(), of[:]...)
+		scrape.GaugesTo(out)(c.wait, wait.Seconds(), of[:]...)
 	}
 }
 
 // ask queries all consumers at once, so one unreachable cluster does not delay the others.
-func (c *SubscriberCollector) ask(gauge gauge) map[series]progress {
+func (c *SubscriberCollector) ask(gauge scrape.Gauge) map[series]progress {
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)
 	defer cancel()
 	c.mu.Lock()
@@ -210,7 +211,7 @@ func (c *SubscriberCollector) ask(gauge gauge) map[series]progress {
 			for topic, lasted := range waits {
 				gauge(c.joining, lasted.Seconds(), consumer, topic)
 			}
-			gauge(c.measured, truth(err == nil), consumer)
+			gauge(c.measured, scrape.Truth(err == nil), consumer)
 			stalled := c.stalledFor(consumer, answer, err == nil)
 			mu.Lock()
 			defer mu.Unlock()

@@ -9,3 +9,5 @@ func Step(version int) (locks, statements string, err error) {
 	up := m.scripts[version-1].up
 	return m.config.substitute(new(patience).lock(up)), m.config.substitute(up), nil
 }
+
+var ErrServerVersion = errServerVersion

@@ -38,7 +38,7 @@ func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
 	t.Parallel()
 	testkit.AsInReadme(t)
 	db, dsn := testkit.MigratedDatabase(t)
-	role := login(t, db, testkit.As(t, dsn, migrations.Purposes...))
+	role := login(t, db, testkit.As(t, dsn, privilege.Purposes[migrations.Purpose]()...))
 	for _, statement := range []string{
 		"update millrace.outbox set payload = ''", "update millrace.outbox set xid = '1'", "update millrace.outbox set topic = 'x'",
 		"update millrace.outbox set event_id = 'x'", "insert into millrace.outbox (event_id, topic, xid) values ('x', 'x', '1')",
@@ -51,7 +51,7 @@ func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
 	}
 	_, err := role.Exec("update millrace.outbox set shard = 1") // what it may is only to lock rows
 	require.Equal(t, "428C9", sqlState(err))
-	for _, purpose := range migrations.Purposes {
+	for _, purpose := range privilege.Purposes[migrations.Purpose]() {
 		_, err := login(t, db, testkit.As(t, dsn, purpose)).Exec("delete from millrace.audit where false")
 		if purpose == migrations.Retention { // of what has its age
 			require.NoError(t, err)
@@ -113,7 +113,7 @@ func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
 	}
 	common := callable("public")
 	roles, want := migrations.Roles{}, map[string][]string{}
-	for _, purpose := range append(slices.Clone(migrations.Purposes), migrations.Erasure, migrations.Peer) {
+	for _, purpose := range append(privilege.Purposes[migrations.Purpose](), migrations.Erasure, migrations.Peer) {
 		roles[purpose] = []string{testkit.Role(t, dsn)}
 	}
 	grants, err := migrations.Grants(migrations.Config{}, roles)
@@ -171,7 +171,7 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 		tx, err := db.Begin()
 		require.NoError(t, err)
 		err = migrations.ApplyGrants(t.Context(), tx, migrations.Config{}, migrations.Roles{migrations.Relay: {name}})
-		require.ErrorIs(t, err, migrations.ErrUnboundRole)
+		require.ErrorIs(t, err, privilege.ErrUnboundRole)
 		require.ErrorContains(t, err, name)
 		require.NoError(t, tx.Rollback())
 	}
@@ -179,7 +179,7 @@ func TestGrantsForRolesThatGrantsDoNotBindAreRefused(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, tx.Rollback()) }()
 	err = migrations.ApplyGrants(t.Context(), tx, migrations.Config{}, migrations.Roles{migrations.Relay: {`a"b`}, migrations.Writer: {"c"}})
-	require.ErrorIs(t, err, migrations.ErrNoRole)
+	require.ErrorIs(t, err, privilege.ErrNoRole)
 	require.ErrorContains(t, err, `create role "a""b" login`)
 	require.ErrorContains(t, err, `create role "c" login`)
 }

@@ -54,15 +54,6 @@ func (r Roles) names() []string {
 }
 
 var (
-	// ErrNoRole means that a role passed to ApplyGrants does not exist.
-	ErrNoRole = errors.New("role does not exist")
-
-	// ErrUnboundRole means that ApplyGrants cannot restrict a role, because it is a superuser or has the rights of the tables'
-	// owner.
-	ErrUnboundRole = errors.New("grants do not bind this role")
-)
-
-var (
 	//go:embed sql/grants_roles.sql
 	grantsRolesSQL string
 	//go:embed sql/grants_absent.sql
@@ -148,8 +139,8 @@ func (c Config) qualified(objects ...string) string {
 	return c.quotedSchema() + "." + strings.Join(objects, ", "+c.quotedSchema()+".")
 }
 
-// ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It returns ErrNoRole or ErrUnboundRole with the
-// names of the roles concerned.
+// ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It fails, and names the roles, if one does
+// not exist, is a superuser or has the rights of the tables' owner.
 //
 // If Peer is the only purpose, the tables may lack migrations, such as those of a service that still runs 0.13.0. ApplyGrants then
 // leaves out the missing objects.
@@ -192,9 +183,9 @@ func checkRoles(ctx context.Context, tx *sql.Tx, config Config, roles Roles) err
 		}
 		switch {
 		case !exists:
-			errs = append(errs, fmt.Errorf("%w: %s: create role %[2]s login;", ErrNoRole, postgres.Quote(name)))
+			errs = append(errs, fmt.Errorf("%w: %s: create role %[2]s login;", privilege.ErrNoRole, postgres.Quote(name)))
 		case unbound:
-			errs = append(errs, fmt.Errorf("%w: %s is a superuser or has the rights of the owner of the tables: use a role of its own", ErrUnboundRole, postgres.Quote(name)))
+			errs = append(errs, fmt.Errorf("%w: %s is a superuser or has the rights of the owner of the tables: use a role of its own", privilege.ErrUnboundRole, postgres.Quote(name)))
 		}
 		return nil
 	})

@@ -15,12 +15,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-const (
-	// defaultShards is the number of shards a new outbox gets unless Config says otherwise.
-	defaultShards = 1
-	// MaxShards is the highest number of shards.
-	MaxShards = 1024
-)
+// defaultShards is the number of shards a new outbox gets unless Config says otherwise.
+const defaultShards = 1
 
 // Config says where the tables go. The zero value is ready to use.
 type Config struct {
@@ -28,7 +24,7 @@ type Config struct {
 	// underscores, at most 63 bytes, so PostgreSQL keeps the name as it is. Keep your own tables in another schema.
 	Schema string
 
-	// Shards is the number of outbox shards, 1 to MaxShards. The default is 1. Relays divide the shards among
+	// Shards is the number of outbox shards, 1 to postgres.MaxShards. The default is 1. Relays divide the shards among
 	// themselves, so the number limits how many relays can work at once. Each shard adds a little work to every poll. The first
 	// migration fixes the number. After that, pass the same number or 0.
 	//
@@ -45,8 +41,8 @@ type Config struct {
 func (c Config) Validate() error {
 	c.setDefaults()
 	errs := []error{postgres.ValidateSchema(c.Schema)}
-	if c.Shards < 1 || c.Shards > MaxShards {
-		errs = append(errs, fmt.Errorf("Shards %d is not between 1 and %d", c.Shards, MaxShards))
+	if c.Shards < 1 || c.Shards > postgres.MaxShards {
+		errs = append(errs, fmt.Errorf("Shards %d is not between 1 and %d", c.Shards, postgres.MaxShards))
 	}
 	return errors.Join(errs...)
 }
@@ -74,8 +70,8 @@ var (
 	// ErrShardCount is wrapped in the error of Up if Config.Shards differs from the number of shards in the database.
 	ErrShardCount = errors.New("shard count differs")
 
-	// ErrServerVersion is wrapped in the error of Up if the server is older than PostgreSQL 14.
-	ErrServerVersion = errors.New("PostgreSQL 14 or newer is required")
+	// errServerVersion is wrapped in the error of Up if the server is older than PostgreSQL 14.
+	errServerVersion = errors.New("PostgreSQL 14 or newer is required")
 )
 
 // Up creates the schema if needed and applies each pending migration in its own transaction. If tables were emptied, it puts back
@@ -88,7 +84,7 @@ var (
 // If a superuser or a member of the tables' owner calls Up, the added objects belong to that owner, and get its default privileges.
 //
 // Up fails before it creates anything if the schema has other objects with the names that it needs. It also fails if you have built
-// the index of a pending migration yourself, and that index is invalid. It can return ErrShardCount and ErrServerVersion.
+// the index of a pending migration yourself, and that index is invalid. It can return ErrShardCount. It needs PostgreSQL 14 or newer.
 func Up(ctx context.Context, db *sql.DB, config Config) error {
 	if err := up(ctx, db, config); err != nil {
 		return fmt.Errorf("migrations: up: %w", err)

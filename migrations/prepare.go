@@ -46,7 +46,7 @@ func (m *migrator) inspect(ctx context.Context, tx *sql.Tx) (found, error) {
 // prepare checks the server and the number of shards. It creates the schema and the version table if they are missing.
 func (m *migrator) prepare(ctx context.Context, tx *sql.Tx, f found) error {
 	if f.serverVersion < minServerVersion {
-		return fmt.Errorf("%w, this is %d.%d", ErrServerVersion, f.serverVersion/10000, f.serverVersion%10000)
+		return fmt.Errorf("%w, this is %d.%d", errServerVersion, f.serverVersion/10000, f.serverVersion%10000)
 	}
 	if m.shards != 0 && f.shards != 0 && m.shards != f.shards {
 		return fmt.Errorf("%w: the database has %d, the configuration says %d", ErrShardCount, f.shards, m.shards)

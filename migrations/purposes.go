@@ -1,7 +1,7 @@
 package migrations
 
 import (
-	"slices"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 )
 
 // Purpose is what a database role is for.
@@ -28,7 +28,4 @@ const (
 	Peer Purpose = "peer"
 )
 
-// Purposes lists the purposes of a service's own roles except Erasure, so a role that has all of them still cannot change an event.
-var Purposes = []Purpose{Writer, Relay, Consumer, Operator, Retention, Reconcile}
-
-func allPurposes() []Purpose { return append(slices.Clone(Purposes), Erasure, Peer) }
+func allPurposes() []Purpose { return append(privilege.Purposes[Purpose](), Erasure, Peer) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -33,7 +34,7 @@ func TestAnUpgradeNeedsNoGrants(t *testing.T) {
 func grantAsBefore(t *testing.T, db *sql.DB, dsn string) migrations.Roles {
 	t.Helper()
 	roles, grants := migrations.Roles{}, readText(t, "testdata/grants_42.sql")
-	for _, purpose := range append([]migrations.Purpose{migrations.Erasure, migrations.Peer}, migrations.Purposes...) {
+	for _, purpose := range append([]migrations.Purpose{migrations.Erasure, migrations.Peer}, privilege.Purposes[migrations.Purpose]()...) {
 		roles[purpose] = []string{testkit.Role(t, dsn)}
 		grants = strings.ReplaceAll(grants, ":"+string(purpose), roles[purpose][0])
 	}

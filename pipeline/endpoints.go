@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/millrace-go/millrace/internal/views/ledgermetrics"
 	"github.com/millrace-go/millrace/metrics"
 )
 
@@ -71,7 +72,7 @@ func (p *Pipeline) register(registry *prometheus.Registry) error {
 // sharedCollectors returns the collectors of relay and upkeep, if this process runs them. The caller holds mu.
 func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if p.config.Upkeep.Mode == UpkeepOn {
-		all = append(all, metrics.NewRetentionCollector(p.RetentionStats), metrics.NewLedgerCollector(p.ReconciliationStats, nil))
+		all = append(all, metrics.NewRetentionCollector(p.RetentionStats), ledgermetrics.NewCollector(p.ReconciliationStats, nil))
 	}
 	if p.config.ConsumeOnly {
 		return all, nil

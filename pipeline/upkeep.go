@@ -131,8 +131,7 @@ func (p *Pipeline) RetentionStats() retention.Stats {
 	return p.upkeep.cleaner.Stats()
 }
 
-// ReconciliationStats returns the results of upkeep's reconciliations, for metrics.NewLedgerCollector. Without upkeep they are all
-// zero.
+// ReconciliationStats returns the results of upkeep's reconciliations. Without upkeep they are all zero.
 func (p *Pipeline) ReconciliationStats() ledger.ScheduleStats {
 	if p.upkeep.schedule == nil {
 		return ledger.ScheduleStats{}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -103,7 +104,7 @@ func TestOrderingLostEventsReadsEachAFewTimes(t *testing.T) {
 	require.NoError(t, err)
 	report, err := l.Run(t.Context())
 	require.NoError(t, err)
-	require.EqualValues(t, 1000, report.States[ledger.StateCompacted])
+	require.EqualValues(t, 1000, report.States[ledgerdb.StateCompacted])
 	repair, err := l.PlanRepair(t.Context(), ledger.RepairRequest{})
 	require.NoError(t, err)
 	require.EqualValues(t, 500, repair.Found)

@@ -19,7 +19,7 @@ const (
 	Debezium = "debezium"
 )
 
-// The values of Facts.SlotState. Package carrier shows these and the carriers to users.
+// The values of Facts.SlotState.
 const (
 	SlotNone   = "none"   // it does not exist
 	SlotIdle   = "idle"   // no connector reads it, and it holds WAL

@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// ErrNotFound is ledger.ErrNotFound.
+// ErrNotFound means that a run, a finding or what a request names does not exist. Users match it with inbox.ErrNotFound.
 var ErrNotFound = sentinel.New(sentinel.NotFound, "not found")
 
 // kindPeerUnreachable is ledger.KindPeerUnreachable.

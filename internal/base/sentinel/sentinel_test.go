@@ -10,8 +10,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -20,7 +20,7 @@ func TestErrorsMatchAcrossPackagesIfTheyMeanTheSame(t *testing.T) {
 	meanings := map[error]string{
 		outbox.ErrClosed: "closed", inbox.ErrClosed: "closed", kafka.ErrClosed: "closed", pipeline.ErrClosed: "closed",
 		event.ErrNoTx: "no transaction", outbox.ErrNoTx: "no transaction", handlers.ErrNoTx: "no transaction",
-		outbox.ErrNotFound: "not found", inbox.ErrNotFound: "not found", ledger.ErrNotFound: "not found",
+		outbox.ErrNotFound: "not found", inbox.ErrNotFound: "not found", ledgerdb.ErrNotFound: "not found",
 		outbox.ErrOutcomeUnknown: "outcome", inbox.ErrOutcomeUnknown: "outcome",
 		outbox.ErrUnexpectedCount: "count", inbox.ErrUnexpectedCount: "count",
 	}

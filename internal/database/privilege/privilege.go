@@ -22,6 +22,11 @@ type Right struct {
 	Columns   []string // nil = the whole table
 }
 
+// Purposes lists the purposes of a service's own roles except erasure, so a role that has all of them still cannot change an event.
+func Purposes[P ~string]() []P {
+	return []P{"writer", "relay", "consumer", "operator", "retention", "reconcile"}
+}
+
 // Of returns the rights that a migrations.Purpose needs. migrations.Grants gives exactly these, plus usage of the schema.
 func Of[P ~string](purpose P) []Right {
 	list := slices.Clone(rights[string(purpose)])

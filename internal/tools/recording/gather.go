@@ -3,6 +3,7 @@ package recording
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"database/sql"
 	_ "embed"
 	"errors"
@@ -187,7 +188,7 @@ func RecordOf(r *kgo.Record) lab.Record {
 	return lab.Record{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, EventID: headers[event.IDKey],
 		Aggregate: lab.Aggregate{Type: headers[event.AggregateTypeKey], ID: headers[event.AggregateIDKey]}, Version: version,
-		EventType: headers[event.TypeKey], Key: string(r.Key), PayloadHash: lab.HashOf(r.Value),
+		EventType: headers[event.TypeKey], Key: string(r.Key), PayloadHash: sha256.Sum256(r.Value),
 		Scheduled: headers[event.DeliverAtKey] != "", Time: r.Timestamp,
 	}
 }

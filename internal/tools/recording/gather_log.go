@@ -2,6 +2,7 @@ package recording
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
 	_ "embed"
 
@@ -43,7 +44,7 @@ func (c GatherConfig) readRecords(ctx context.Context, db *sql.DB) (all []lab.Re
 		var kept bool
 		err := rows.Scan(&r.Topic, &r.Offset, &r.EventID, &r.Time, &r.Aggregate.Type, &r.Aggregate.ID, &r.Version, &r.EventType, &r.Key, &payload, &r.Scheduled, &kept)
 		if kept {
-			r.PayloadHash = lab.HashOf(payload)
+			r.PayloadHash = sha256.Sum256(payload)
 		}
 		return err
 	}, pq.Array(c.Topics))

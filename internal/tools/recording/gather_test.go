@@ -2,6 +2,7 @@ package recording_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -62,7 +63,7 @@ func (b *bench) write(n, version int, end error) {
 	payload := fmt.Appendf(nil, `{"version":%d}`, version)
 	c := lab.Committed{
 		EventID: id(n, version), Topic: b.topic, EventType: "order.changed", Aggregate: order(n), Version: int64(version),
-		PayloadHash: lab.HashOf(payload), Amount: int64(version),
+		PayloadHash: sha256.Sum256(payload), Amount: int64(version),
 	}
 	o := lab.Operation{ID: "do-" + c.EventID, Aggregate: c.Aggregate, Version: c.Version, EventIDs: []string{c.EventID}}
 	require.NoError(b.t, b.journal.Note(ctx, b.db, o))

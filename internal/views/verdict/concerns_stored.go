@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/format/prose"
-	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 )
 
 // findings returns what relays and reconciliation have left to a person.
@@ -19,7 +19,7 @@ func (f *Flow) findings() (found []Concern) {
 			lines:  []Line{{fmt.Sprintf("Quarantined events: %d.", f.Quarantined), "outbox list"}},
 			Detail: "The relay has given up sending.", Outlook: "When you retry, skip or discard them."})
 	}
-	if len(f.Runs) > 0 && f.Runs[0].State == ledger.RunFailed {
+	if len(f.Runs) > 0 && f.Runs[0].State == ledgerdb.RunFailed {
 		found = append(found, Concern{Tone: "warn", Title: "The last reconciliation failed", Link: link("reconciliation"), Command: "reconcile report",
 			Detail: f.Runs[0].Error, Outlook: "When the next one succeeds."})
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/jedib0t/go-pretty/v6/table"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -261,7 +261,7 @@ Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights,
 }
 
 // purposes are those that "migrate grants" has a flag for.
-var purposes = append(slices.Clone(migrations.Purposes), migrations.Erasure, migrations.Peer)
+var purposes = append(privilege.Purposes[migrations.Purpose](), migrations.Erasure, migrations.Peer)
 
 func (a *app) grants(cmd *cobra.Command, apply bool, report grantsReport) error {
 	c, _, err := a.Load(cmd)

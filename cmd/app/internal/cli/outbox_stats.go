@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/timers"
@@ -108,7 +109,7 @@ func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, unse
 	}
 	if !slices.ContainsFunc(relays, func(r outboxdb.RelayStatus) bool { return r.Live }) {
 		report.unrelayed = noRelay
-		if status, err := carrier.ReadStatus(ctx, db, c.Schema); err == nil && status.Carrier == carrier.Debezium { // only the wording depends on it
+		if status, err := carrier.ReadStatus(ctx, db, c.Schema); err == nil && status.Carrier == carriers.Debezium { // only the wording depends on it
 			report.unrelayed = noReceipts
 		}
 	}

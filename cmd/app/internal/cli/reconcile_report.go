@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"maps"
@@ -30,9 +31,13 @@ all.
 
 Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 		Args: command.NoArgs,
-		RunE: a.reconcile(func(ctx context.Context, l *ledger.Ledger, _ []string) error {
+		RunE: a.reconcile(func(ctx context.Context, db *sql.DB, schema string) error {
+			l, err := ledger.New(db, ledger.Config{Schema: schema}, nil)
+			if err != nil {
+				return err
+			}
 			report, err := l.Report(ctx, run)
-			if errors.Is(err, ledger.ErrNotFound) {
+			if errors.Is(err, ledgerdb.ErrNotFound) {
 				return fmt.Errorf("%w\nList the runs with: millrace reconcile runs\nStart one with: millrace reconcile run", err)
 			}
 			if err != nil {
@@ -40,8 +45,8 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 			}
 			if a.Output == command.OutputJSONLines {
 				found := false
-				err := eachFinding(ctx, l, report.RunID, kind, func(f ledger.Finding) (bool, error) {
-					if !all && f.State == ledger.FindingPart {
+				err := eachFinding(ctx, db, schema, report.RunID, kind, func(f ledger.Finding) (bool, error) {
+					if !all && f.State == ledgerdb.FindingPart {
 						return false, nil
 					}
 					found = true
@@ -136,7 +141,7 @@ func (r reconcileTable) advise(t table.Writer) {
 	// The loop runs backward, so the map keeps the first open finding of each kind.
 	first := map[string]ledger.Finding{}
 	for _, f := range slices.Backward(r.Anomalies) {
-		if f.State != ledger.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
+		if f.State != ledgerdb.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
 			first[f.Kind] = f
 		}
 	}
@@ -158,13 +163,13 @@ func (r reconcileTable) advise(t table.Writer) {
 
 // expired reports whether a consumer lacks the inbox row of an event that has expired from its topic.
 func (r reconcileTable) expired() bool {
-	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[ledger.StateExpired] > 0 })
+	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[ledgerdb.StateExpired] > 0 })
 }
 
 func inputRow(i ledger.InputReport) table.Row {
 	words := inWords(map[string]int64{
 		"passed": i.Passed, "reset": i.Reset,
-		ledger.StateAwaiting: i.Awaiting, ledger.StateDead: i.Dead, ledger.StateParked: i.Parked, ledger.StateBlocked: i.Blocked,
+		ledgerdb.StateAwaiting: i.Awaiting, ledgerdb.StateDead: i.Dead, ledgerdb.StateParked: i.Parked, ledgerdb.StateBlocked: i.Blocked,
 	})
 	if !i.Checked {
 		words = strings.TrimSpace(words + " (not compared with the topic: no stored offsets, or no right to read it)")
@@ -212,14 +217,14 @@ func (r reconcileTable) show(t table.Writer) {
 			t.AppendRow(table.Row{"peer " + p.Name, "", "ignored: it is the same as " + p.SameAs})
 		}
 	}
-	if n := r.States[ledger.StateOffsetCommitted]; n > 0 {
-		t.AppendRow(table.Row{ledger.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
+	if n := r.States[ledgerdb.StateOffsetCommitted]; n > 0 {
+		t.AppendRow(table.Row{ledgerdb.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
 	}
-	if n := r.States[ledger.StateCompacted]; n > 0 {
-		t.AppendRow(table.Row{ledger.StateCompacted, n, "not awaited: the consumer has finished a later event of their key"})
+	if n := r.States[ledgerdb.StateCompacted]; n > 0 {
+		t.AppendRow(table.Row{ledgerdb.StateCompacted, n, "not awaited: the consumer has finished a later event of their key"})
 	}
-	if n := r.States[ledger.StateNoConsumer]; n > 0 {
-		t.AppendRow(table.Row{ledger.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
+	if n := r.States[ledgerdb.StateNoConsumer]; n > 0 {
+		t.AppendRow(table.Row{ledgerdb.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
 	}
 	if r.expired() {
 		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget --topic if the consumer was added or renamed since"})
@@ -227,10 +232,10 @@ func (r reconcileTable) show(t table.Writer) {
 	for _, o := range r.OpenTransactions {
 		t.AppendRow(table.Row{"open transaction", o.ID, fmt.Sprintf("%s old, process %d %s", age(o.AgeMS), o.PID, o.Application)})
 	}
-	if o := r.Objective; r.State == ledger.RunDone {
+	if o := r.Objective; r.State == ledgerdb.RunDone {
 		t.AppendRow(table.Row{"published in time", fmt.Sprintf("%.4f", o.Ratio), fmt.Sprintf("of %d, promised %g within %s", o.Published, o.Target, age(o.WithinMS))})
 	}
-	if r.Incremental && r.State == ledger.RunDone {
+	if r.Incremental && r.State == ledgerdb.RunDone {
 		t.AppendRow(table.Row{"events read", r.EventsRead, fmt.Sprintf("the past is read again in %d runs, %s", r.SliceRuns, age(int64(r.SliceSeconds*1000)))})
 	}
 	if r.Repaired > 0 {
@@ -247,7 +252,7 @@ func (r reconcileTable) show(t table.Writer) {
 			break
 		}
 		state := ""
-		if f.State == ledger.FindingExplained {
+		if f.State == ledgerdb.FindingExplained {
 			state = " (explained)"
 		}
 		t.AppendRow(table.Row{f.Kind + state, f.Subject, f.Detail})

@@ -20,15 +20,16 @@ import (
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
-	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -226,19 +227,19 @@ func exitCode(err error) int {
 		return codeOK
 	case errors.As(err, new(Interrupted)):
 		return codeInterrupted
-	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)), is(eventlog.ErrOtherBroker, ledger.ErrNotPast):
+	case errors.As(err, new(UsageError)), errors.As(err, new(config.Problems)), is(eventlog.ErrOtherBroker, ledgerdb.ErrNotPast):
 		return codeUsage
 	case is(ErrTrouble):
 		return codeTrouble
-	case is(ErrPartly, ledger.ErrStopped, ledger.ErrCancelled, stuck.ErrNotObeyed):
+	case is(ErrPartly, ledgerdb.ErrStopped, ledgerdb.ErrCancelled, stuck.ErrNotObeyed):
 		return codePartly
-	case is(ErrNotFound, inbox.ErrNotFound, inboxops.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, migrations.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledger.ErrNotFound):
+	case is(ErrNotFound, inbox.ErrNotFound, inboxops.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, privilege.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledgerdb.ErrNotFound):
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inboxops.ErrNotOpen, inboxops.ErrNotParked, inboxops.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inboxops.ErrNotStopped,
 		inboxops.ErrPaused, job.ErrHalted, inboxops.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
 		outbox.ErrCarrier, carriers.ErrObstacles, carriers.ErrBrokerStays,
-		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, migrations.ErrUnboundRole,
-		ledger.ErrRunning, ledger.ErrLost, ledger.ErrRepairHeld, ledger.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
+		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, privilege.ErrUnboundRole,
+		ledger.ErrRunning, ledgerdb.ErrLost, ledger.ErrRepairHeld, ledgerdb.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
 		retention.ErrArchiveExists, stuck.ErrEnded):
 		return codeConflict
 	case is(errUnreachable, driver.ErrBadConn) || connectionLost(err):

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
+	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -41,7 +42,7 @@ func TestMixedOwnersAreNamedAndFailOnlyIfTheyBreakSomething(t *testing.T) {
 	mend("table millrace.ledger_tally", doctor.Failed, "owns ledger_tally. ") // its sequence follows it
 	mend("function millrace.anchor", doctor.Warning, "owns anchor")
 
-	testkit.As(t, dsn, migrations.Purposes...)
+	testkit.As(t, dsn, privilege.Purposes[migrations.Purpose]()...)
 	mend("table millrace.outbox_copy", doctor.Warning, "owns outbox_copy") // the service has a role with grants
 	p.role(doctor.ForRelay)
 	mend("function millrace.mark_purged", doctor.Failed, "note_purged may not use mark_purged")

@@ -81,7 +81,7 @@ func (e *examination) publicFunctions(ctx context.Context) (Check, error) {
 	const name = "rights.public"
 	var private []string
 	common := privilege.Of(migrations.Writer)
-	for _, purpose := range migrations.Purposes {
+	for _, purpose := range privilege.Purposes[migrations.Purpose]() {
 		for _, r := range privilege.Of(purpose) {
 			if r.Kind == privilege.Function && !slices.ContainsFunc(common, func(c privilege.Right) bool { return c.Object == r.Object }) {
 				private = append(private, r.Object)

@@ -17,8 +17,8 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/cmd/app/internal/trials/crash"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/connstring"
-	"github.com/millrace-go/millrace/migrations"
 )
 
 type labFlags struct {
@@ -109,8 +109,8 @@ func (f labFlags) check() error {
 		return errors.New("--stride needs --case boundaries")
 	case f.parallel < 1 || f.parallel > 16:
 		return fmt.Errorf("--parallel %v must be between 1 and 16", f.parallel)
-	case f.shards < 1 || f.shards > migrations.MaxShards:
-		return fmt.Errorf("--shards %v must be between 1 and %d", f.shards, migrations.MaxShards)
+	case f.shards < 1 || f.shards > postgres.MaxShards:
+		return fmt.Errorf("--shards %v must be between 1 and %d", f.shards, postgres.MaxShards)
 	case (f.matrix || f.kills > 0) && f.name == crash.BoundariesCase:
 		return errors.New("remove --matrix and --kills: they do not apply to --case boundaries")
 	}

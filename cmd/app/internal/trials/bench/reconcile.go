@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
+	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/ledger"
@@ -145,12 +146,12 @@ func (b *stage) reconcile(ctx context.Context, w *writing, p *projector, r *Reco
 			b.Progress("reconciling, seconds", seconds, seconds)
 			report, err = l.Report(ctx, "")
 			switch {
-			case errors.Is(err, ledger.ErrNotFound):
+			case errors.Is(err, ledgerdb.ErrNotFound):
 				return false, nil
-			case err == nil && report.State == ledger.RunFailed:
+			case err == nil && report.State == ledgerdb.RunFailed:
 				err = errors.New(report.Error)
 			}
-			return report.State == ledger.RunDone, err
+			return report.State == ledgerdb.RunDone, err
 		})
 	})
 	if err != nil {

@@ -3,6 +3,7 @@ package crash
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"database/sql"
 	"encoding/json"
 	"fmt"
@@ -220,7 +221,7 @@ func committedOf(operation int, topic string, padded bool) lab.Committed {
 	id, version := aggregateOf(operation)
 	return lab.Committed{
 		EventID: eventID(operation), Topic: topic, EventType: eventType, Aggregate: lab.Aggregate{Type: aggregateType, ID: id},
-		Version: version, PayloadHash: lab.HashOf(payloadOf(operation, padded)), Amount: amountOf(operation),
+		Version: version, PayloadHash: sha256.Sum256(payloadOf(operation, padded)), Amount: amountOf(operation),
 	}
 }
 

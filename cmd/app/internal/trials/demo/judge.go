@@ -58,7 +58,7 @@ func Judge(e Evidence) Verdict {
 		}
 	}
 	v.Lost = len(lost)
-	for _, kind := range lab.Kinds() {
+	for _, kind := range recording.Kinds() {
 		if n := len(found[kind]); n > 0 {
 			v.Violations = append(v.Violations, fmt.Sprintf("%d times %s, the first of them %s: %s", n, kind, found[kind][0].Subject, found[kind][0].Detail))
 		}

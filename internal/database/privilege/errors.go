@@ -1,0 +1,12 @@
+package privilege
+
+import (
+	"errors"
+)
+
+// ErrNoRole means that a role passed to migrations.ApplyGrants does not exist.
+var ErrNoRole = errors.New("role does not exist")
+
+// ErrUnboundRole means that migrations.ApplyGrants cannot restrict a role, because it is a superuser or has the rights of the tables'
+// owner.
+var ErrUnboundRole = errors.New("grants do not bind this role")
