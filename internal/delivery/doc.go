@@ -31,28 +31,11 @@
 //
 // # Terms
 //
-// DESIGN.md has the glossary of the whole project. These terms are used only in the code:
-//
-//   - A delivery is one arrival of an event at a consumer. A message is answered when it is acked or nacked.
-//   - An effect is a handler's writes in the transaction of the inbox row.
-//   - A permit allows one attempt to run within a limit, such as the consumer's Parallelism.
-//   - A claim is a process's right to deliver a parked event. A lease is its right to make an event's call. Both end after a time, and a
-//     renewal extends that time.
-//   - A stop is a shutdown or a rebalance. It ends a delivery's waits with ErrStopping, and lets a running handler finish.
-//   - A cut may follow a stop: the subscriber gives up waiting, and cancels the handler's context. No success counts once that context has ended,
-//     by a cut or otherwise, because the handler may have hidden the error of a cancelled call (late_success.go).
-//   - An infrastructure error, such as an outage of the database, is not the event's fault and uses up no attempt. It is doubtful if the
-//     event may cause it all the same, such as a deadlock. A failure is lasting after 30 s of doubtful errors, or at once if
-//     failure.Lasting has marked it. The event is then usually parked, so that its partition continues.
-//   - A message steps aside when it only waits for its inbox row. It stays unanswered, but the next message of its key may run.
-//   - A returned record is a dead-letter record that someone has put back on its event's topic. A death is one time that an event has
-//     become a dead letter.
-//   - Foreign middleware is any middleware that is not Millrace's. A stock part is Watermill's own, unchanged.
+// DESIGN.md defines the terms, in its glossary and its part on the consumer.
 //
 // Three fields of a Delivery's inbox.Event appear everywhere:
 //
-//   - Replayed means that the event comes from the inbox under a claim, whether it was parked, replayed or refilled. Delivery.row then
-//     describes its inbox row.
+//   - Replayed means that the event comes from the inbox. Delivery.row then describes its inbox row.
 //   - Delivery is the broker's record: topic, key, partition and offset. HasDelivery means that the last two are known.
 //   - Returned is set for a returned record. Returned.Own means that this consumer has written that record.
 //

@@ -24,8 +24,8 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 		return alone(d)
 	}
 	before, _ := position.Before.(*gathered) // nil unless the key's previous skip still waits for its row
-	eventType, isPlain := c.plainSkip(d)
-	if isPlain && position.Claim(d.Message) { // Claim asks whether the message may step aside
+	eventType, isSimple := c.simpleSkip(d)
+	if isSimple && position.Claim(d.Message) { // Claim asks whether the message may step aside
 		// The shared statement bypasses the Settler, so wait here during a pause or an outage.
 		if !c.settler.AwaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
 			return ErrStopping
@@ -41,24 +41,26 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 	return alone(d)
 }
 
-// plainSkip returns the type of an event that has no route, and no other reason for a transaction of its own.
-func (c *Consumer) plainSkip(d *Delivery) (eventType string, ok bool) {
+// simpleSkip returns the type of a simple skip: an event that has no route, and no other reason for a transaction of its own.
+func (c *Consumer) simpleSkip(d *Delivery) (eventType string, ok bool) {
 	middlewareMustSeeIt := !c.gathers
 	if middlewareMustSeeIt || d.Refusal(c.effect.RequireEventID) != nil { // a refused event, such as an undecodable one, is no skip
 		return "", false
 	}
-	return c.config.Routes.skips.typeOf(d)
+	return c.config.Routes.skips.insertableType(d)
 }
 
 // finishGathered waits for the shared statement, and then for the previous skip of the key. If the statement has written the row, it calls
 // the hooks. Otherwise it calls alone. The message has stepped aside, so the subscriber's workers no longer limit how many messages do
 // this at once. The parameter permits limits that instead.
+//
+// m is the message's membership in the statement, and before is that of the key's previous skip, or nil.
 func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Permits, eventType string, alone Step) (err error) {
 	keyMayContinue := false
 	defer func() { m.Finish(keyMayContinue) }()
 	written := m.Written(d.ctx)
 	inOrder := before.Await(d.ctx)
-	mustRedeliver := !written && (!inOrder || Stopping(d.ctx))
+	mustRedeliver := !written && (!inOrder || Stopping(d.ctx)) // a committed row is acked in any case
 	if mustRedeliver {
 		return ErrOutOfOrder
 	}

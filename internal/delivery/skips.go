@@ -76,17 +76,17 @@ func (s *skips) record(ctx context.Context, tx *sql.Tx, ownSteps []string, event
 		return nil
 	}
 	own, declared, err := s.process.Declared(ctx, s.consumer, s.topic) // own is this process's subscription to the topic
-	var kept []roster.Unrouted                                         // the events that must not be skipped
+	var notSkipped []roster.Unrouted
 	if declared {
-		kept, err = s.process.Skip(ctx, tx, own, events, ownSteps)
+		notSkipped, err = s.process.Skip(ctx, tx, own, events, ownSteps)
 	}
 	switch {
 	case err != nil:
 		return failure.Infrastructure("record a skip", err)
-	case len(kept) == 1 && kept[0].Attempted:
-		return routeRemoved(kept[0].Type)
-	case len(kept) > 0: // only a slice can have several, and it then leaves each of them to the Consumer
-		return routedElsewhere(kept)
+	case len(notSkipped) == 1 && notSkipped[0].Attempted:
+		return routeRemoved(notSkipped[0].Type)
+	case len(notSkipped) > 0: // only a slice can have several, and it then leaves each of them to the Consumer
+		return routedElsewhere(notSkipped)
 	}
 	for _, e := range events {
 		if e.Attempted { // the caller knows of an attempt that the database has not shown
@@ -107,8 +107,8 @@ func (d *Delivery) wasAttempted() bool {
 	return d.event.Returned.Own || d.event.Replayed && roster.Attempted(d.ctx) // this consumer's dead letter, or a row with attempts
 }
 
-// typeOf returns the event's type, and whether the event has no route and its inbox row can be inserted as a skip.
-func (s *skips) typeOf(d *Delivery) (eventType string, ok bool) {
+// insertableType returns the event's type, and whether the event has no route and its inbox row can be inserted as a skip.
+func (s *skips) insertableType(d *Delivery) (eventType string, ok bool) {
 	if d.event.Replayed || d.event.Returned.RecordID != "" { // a handler may have attempted it
 		return "", false
 	}
@@ -142,7 +142,7 @@ func (s *skips) presume(ctx context.Context, deliveries ...*Delivery) context.Co
 	}
 	var events []roster.Unrouted
 	for _, d := range deliveries {
-		if eventType, ok := s.typeOf(d); ok && s.hasSkipped(eventType) {
+		if eventType, ok := s.insertableType(d); ok && s.hasSkipped(eventType) {
 			events = append(events, roster.Unrouted{EventID: d.event.ID, Type: eventType})
 		}
 	}

@@ -35,29 +35,32 @@ type uuidTopics struct {
 func (u *uuidTopics) useTopicID(d *Delivery) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	e := d.toStore(inbox.ErrPayloadMismatch)
-	var isStored bool
+	e := d.event
+	id := header.MismatchID(e.ID, e.Payload) // the id of such a dead letter
+	var hasMismatchRow bool
 	query := postgres.Statement(hasRowSQL, u.schema)
-	if err := postgres.QueryRow(ctx, u.db, query, e.Consumer, e.ID, e.Delivery.Topic).Scan(&isStored); err != nil {
+	if err := postgres.QueryRow(ctx, u.db, query, e.Consumer, id, e.Delivery.Topic).Scan(&hasMismatchRow); err != nil {
 		return failure.Infrastructure("look up a message of a second topic", err)
 	}
-	if !isStored {
-		e.ID = header.TopicID(d.event.ID, e.Delivery.Topic)
+	if !hasMismatchRow {
+		id = header.TopicID(e.ID, e.Delivery.Topic)
 	}
 	u.reported.Do(func() {
 		u.logger.Info("A message of another topic has the same UUID, and both take effect", logFields(d.event, nil))
 	})
-	d.replaceTakenUUID(e.ID)
+	d.replaceTakenUUID(id)
 	return nil
 }
 
 const hasRowSQL = `select (select topic from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text) is not distinct from $3::text`
 
 // notePoisonCopy leaves the original's topic in the row of a poison copy, which loses its headers when it is done. The original may
-// arrive later, and must not take that row for another event's. uuid is that of e's message.
+// arrive later, and must not take that row for another event's. So the inbox's duplicate.sql and duplicates_batch.sql read topic_poisoned,
+// and count the row for that topic too. uuid is that of e's message.
 func (u *uuidTopics) notePoisonCopy(ctx context.Context, tx *sql.Tx, e inbox.Event, uuid string) error {
 	from := header.FailedOn(e.Headers)
-	if !isPoison(e.Headers, e.Delivery.Topic) || e.ID != uuid || !postgres.IsASCII(from) {
+	sharesOriginalsID := isPoison(e.Headers, e.Delivery.Topic) && e.ID == uuid
+	if !sharesOriginalsID || !postgres.IsASCII(from) { // a character that the database's encoding lacks would abort the transaction
 		return nil
 	}
 	query := postgres.Statement(notePoisonCopySQL, u.schema)

@@ -35,7 +35,7 @@ type asker struct {
 }
 
 // needsWork reports whether the event still needs its handler or its row. Otherwise it is a duplicate. The error may be inbox.ErrBlocked.
-// handled means that the handler has succeeded for the event, and only the row is missing.
+// handled comes from the memo, and means that the handler has succeeded for the event, and only the row is missing.
 func (a *asker) needsWork(d *delivery.Delivery, id *rowID, place keyPlace, handled bool) (bool, error) {
 	permit := d.TakeStatementPermit()
 	defer permit.Give()

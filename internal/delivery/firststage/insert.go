@@ -1,5 +1,7 @@
 package firststage
 
+// This file has the INSERT for the rows of new events whose ack counts. rows.go decides when it runs, and which rows share it.
+
 import (
 	"context"
 	_ "embed"

@@ -1,5 +1,8 @@
 package firststage
 
+// The rows of a key must commit in order, although a message steps aside while it waits for its row (rows.go). So a delivery calls
+// awaitPrevious before its event gets a row by any other statement than the shared INSERT.
+
 import (
 	"context"
 
@@ -45,16 +48,18 @@ func (p keyPlace) behind(n int) []transport.Waiting {
 	return p.position.Queue.Behind(n)
 }
 
-// spare returns the subscriber's semaphore for work that holds none of its workers, or nil.
-func (p keyPlace) spare() delivery.Permits {
+// statementPermits returns the subscriber's semaphore for work that its workers do not limit, or nil.
+func (p keyPlace) statementPermits() delivery.Permits {
 	if p.position == nil {
 		return nil
 	}
 	return p.position.Spare
 }
 
-// claim reports whether the message may step aside. Only then may mayFollow and stepAside be called.
-func (p keyPlace) claim(msg *message.Message) bool { return p.position != nil && p.position.Claim(msg) }
+// askToStepAside reports whether the message may step aside, which is true at most once. Only then may mayFollow and stepAside be called.
+func (p keyPlace) askToStepAside(msg *message.Message) bool {
+	return p.position != nil && p.position.Claim(msg)
+}
 
 // mayFollow reports whether a further event can arrive while this one waits.
 func (p keyPlace) mayFollow() bool { return p.position.Queue.MayFollow() }

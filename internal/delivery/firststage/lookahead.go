@@ -3,7 +3,8 @@ package firststage
 // Each event needs a SELECT to find out that it is new. In a backlog, that SELECT also asks for the events that wait behind it. The
 // result is the lookahead: the events that need no SELECT of their own. It can become wrong in three ways:
 //   - This process handles a duplicate of such an event. So the end of each delivery removes its id, even while the SELECT is running.
-//   - This process parks an event or gets one from the inbox, so a key may be blocked now. The whole lookahead is then forgotten.
+//   - This process stores a failed event or gets one from the inbox, so a key may be blocked now. Or a correction closes its original's
+//     row. The whole lookahead is then forgotten.
 //   - An operator or another process changes the inbox. So the lookahead is valid only for lookaheadTime.
 
 import (

@@ -93,7 +93,7 @@ func TestAnEventThatEntersOrLeavesTheInboxEndsAllAnswers(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*visit){
 		"it is parked":   func(v *visit) { v.Stored(&v.d, &delivery.Settler{}, inbox.Disposition{State: inbox.StateParked}) },
-		"it is replayed": func(v *visit) { v.recall(true) },
+		"it is replayed": func(v *visit) { v.takeMemo(true) },
 	} {
 		var consumer Subscription
 		next := transport.Waiting{ID: "next"}

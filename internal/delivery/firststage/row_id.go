@@ -31,9 +31,9 @@ type rowID struct {
 	d     *delivery.Delivery
 	table *inboxTable
 
-	key       sameEvent // equal for the event and its certain duplicates
-	mayRepeat bool      // another record with the same id and payload can be another event
-	spare     string    // the id of the row, if another event has taken the event's own
+	key         sameEvent // equal for the event and its certain duplicates
+	idMayRepeat bool      // another record with the same id and payload can be another event
+	spareID     string    // the id of the row, if another event has taken the event's own
 	// uuid is the message's UUID, if the consumer may have stored a row under it while it had a transaction (the second stage).
 	uuid string
 	// wasFree means that the inbox was asked, and has shown no row of this event.
@@ -66,14 +66,14 @@ func (r *rowID) choose(d *delivery.Delivery, table *inboxTable) {
 	}
 	_, hasRecord := event.DeliveryFromContext(d.Context())
 	inLog := hasRecord && !e.HasDelivery // only PostgreSQL's log has records without an offset
-	r.mayRepeat = !inLog && (d.IDError() != nil || header.MayShareID(e.ID, e.Headers))
+	r.idMayRepeat = !inLog && (d.IDError() != nil || header.MayShareID(e.ID, e.Headers))
 	if d.IDError() != nil { // the id cannot be stored, so use the hash that a dead letter would get
 		r.key.id = d.ID()
 		d.UseRowID(r.key.id)
 	} else if d.HasDerivedID() && delivery.KnownByUUID(d.Message) {
 		r.uuid = d.Message.UUID
 	}
-	needsOffset := r.mayRepeat && e.HasDelivery && !d.HasDerivedID() // a derived id contains the offset already
+	needsOffset := r.idMayRepeat && e.HasDelivery && !d.HasDerivedID() // a derived id contains the offset already
 	if needsOffset {
 		r.key.id = header.DeriveID(e.Delivery, e.Payload)
 	}
@@ -81,25 +81,25 @@ func (r *rowID) choose(d *delivery.Delivery, table *inboxTable) {
 
 func (r *rowID) payloadHash() []byte { return r.key.payloadHash[:] }
 
-// recallSpare continues with the spare id of an earlier delivery, which is "" if that had none.
-func (r *rowID) recallSpare(spare string) {
-	r.spare = spare
-	if spare != "" && !r.d.Event().Replayed { // an event from the inbox has its row's id already
-		r.d.UseRowID(spare)
+// recallSpareID continues with the spare id of an earlier delivery, which is "" if that had none.
+func (r *rowID) recallSpareID(id string) {
+	r.spareID = id
+	if id != "" && !r.d.Event().Replayed { // an event from the inbox has its row's id already
+		r.d.UseRowID(id)
 	}
 }
 
-// useSpare gives the event another id for its row, because its own is taken. Its certain duplicates get the same spare id.
-func (r *rowID) useSpare() {
+// useSpareID gives the event another id for its row, because its own is taken. Its certain duplicates get the same spare id.
+func (r *rowID) useSpareID() {
 	switch e := r.d.Event(); {
-	case !r.mayRepeat: // id, topic and payload identify the event
-		r.spare = header.SpareID(e.ID, e.Delivery.Topic, e.Payload)
+	case !r.idMayRepeat: // id, topic and payload identify the event
+		r.spareID = header.SpareID(e.ID, e.Delivery.Topic, e.Payload)
 	case e.HasDelivery: // only the offset identifies the event
-		r.spare = header.DeriveID(e.Delivery, e.Payload)
+		r.spareID = header.DeriveID(e.Delivery, e.Payload)
 	default: // without an offset, no duplicate is certain, so the id is random
-		r.spare = header.DerivedPrefix + header.Digest(uuid.NewString())
+		r.spareID = header.DerivedPrefix + header.Digest(uuid.NewString())
 	}
-	r.d.UseRowID(r.spare)
+	r.d.UseRowID(r.spareID)
 }
 
 // ownRow says whether the inbox has a row for this very event.
@@ -118,9 +118,9 @@ func (r *rowID) findOwnRow() (ownRow, error) {
 	offset := sql.NullInt64{Int64: e.Delivery.Offset, Valid: e.HasDelivery}
 	row, err := r.compare(ctx, e.ID, partition, offset)
 	// A spare id or a derived id is a hash of this event, so no other event can have it.
-	idIsUnique := r.spare != "" || r.d.HasDerivedID() && e.HasDelivery
+	idIsUnique := r.spareID != "" || r.d.HasDerivedID() && e.HasDelivery
 	needsEncodableID := err != nil && !idIsUnique && postgres.Unencodable(err)
-	isCertainDuplicate := row.sameContent && (row.sameRecord || !r.mayRepeat)
+	isCertainDuplicate := row.sameContent && (row.sameRecord || !r.idMayRepeat)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return ownRow{}, nil
@@ -129,7 +129,7 @@ func (r *rowID) findOwnRow() (ownRow, error) {
 	case idIsUnique, isCertainDuplicate, row.erased:
 		return ownRow{found: true, waits: row.waits}, nil
 	}
-	r.useSpare()
+	r.useSpareID()
 	return ownRow{}, nil
 }
 

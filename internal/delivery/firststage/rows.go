@@ -82,7 +82,7 @@ func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone 
 // the row needs a statement of its own.
 func (w *rowWriter) join(d *delivery.Delivery, id *rowID, place keyPlace) *gather.Member[owedRow] {
 	due := time.Now()
-	if !place.claim(d.Message) {
+	if !place.askToStepAside(d.Message) {
 		return nil
 	}
 	if place.mayFollow() {

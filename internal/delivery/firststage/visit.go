@@ -1,7 +1,11 @@
 package firststage
 
 // This file takes one message through the parts of its Subscription. deliver stands around the core's steps, and the core calls Attempt
-// and Stored from inside them.
+// and Stored from inside them. A visit must keep three things right, because the event has no row while its handler runs:
+//   - The event's memo remembers a success or a nack for the next delivery, and makes a duplicate wait (memo.go).
+//   - The lookahead has the waiting events that are known to be new. Forget it whenever a key may have become blocked, or another event
+//     may have got a row (lookahead.go).
+//   - The rows of a key commit in order. So wait for the previous one before the event gets a row in any other way (key_place.go).
 
 import (
 	"errors"
@@ -25,13 +29,13 @@ var errRowAppeared = fmt.Errorf("an inbox row with the event's id has appeared: 
 type visit struct {
 	delivery.Direct
 
-	of   *Subscription
-	d    delivery.Delivery
-	link link // to the router
+	subscription *Subscription
+	d            delivery.Delivery
+	link         link // to the router
 
 	// deliver sets these before the attempts.
-	place keyPlace // among the events of its key
-	id    rowID
+	place keyPlace // its place in the queue of its key
+	id    rowID    // chooses the id of its row: a spare id, if another event has taken its own
 	memo  *memo
 
 	// The attempts and Stored set these.
@@ -40,31 +44,31 @@ type visit struct {
 	nacked   bool // the router's nack was passed on to the subscriber
 }
 
-func newVisit(of *Subscription, msg *message.Message, to link) *visit {
-	v := &visit{of: of, d: delivery.New(msg), link: to}
+func newVisit(s *Subscription, msg *message.Message, to link) *visit {
+	v := &visit{subscription: s, d: delivery.New(msg), link: to}
 	v.d.Way, v.d.Stop = v, to.stop
 	return v
 }
 
 // deliver lets the core admit, attempt and settle the identified event, and then stores the row of a handled one.
 func (v *visit) deliver(d *delivery.Delivery) error {
-	if v.of.config.KeyQueues && !d.Event().Replayed {
+	if v.subscription.config.KeyQueues && !d.Event().Replayed {
 		v.place = placeOf(d.Context())
 	}
 	// All partitions run at once, and many messages may have stepped aside. Without a limit, they could use up the server's connections.
-	d.Spare = v.place.spare()
-	v.id.choose(d, &v.of.table)
-	if !v.recall(d.Event().Replayed) {
+	d.StatementPermits = v.place.statementPermits()
+	v.id.choose(d, &v.subscription.table)
+	if !v.takeMemo(d.Event().Replayed) {
 		return delivery.ErrStopping
 	}
-	defer v.putBack()
-	v.chooseIDForNote()
-	err := v.of.core.DeliverAlone(d)
+	defer v.putBackMemo()
+	v.chooseIDForCrashNote()
+	err := v.subscription.core.DeliverAlone(d)
 	switch {
 	case err != nil, v.recorded, v.nacked: // the event is delivered again or has its row, so there is nothing to store
 		return err
 	case v.owesRow:
-		waits, err := v.of.rows.store(d, &v.id, v.place, v.link.gone)
+		waits, err := v.subscription.rows.store(d, &v.id, v.place, v.link.gone)
 		// If the event has a parked or blocked row, a refill has added that meanwhile. The inbox then delivers the event again. That
 		// delivery learns from the memo that the handler has run, and only marks the row as done.
 		if err == nil && !waits {
@@ -77,12 +81,12 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	return nil
 }
 
-// recall takes the event's memo. If a duplicate is being delivered, recall waits for that first. It returns false if a stop ends the wait.
-func (v *visit) recall(fromInbox bool) bool {
+// takeMemo takes the event's memo. If a duplicate is being delivered, takeMemo waits for that first. It returns false if a stop ends the wait.
+func (v *visit) takeMemo(fromInbox bool) bool {
 	ctx := v.d.Context()
 	for {
 		var putBack <-chan struct{}
-		if v.memo, putBack = v.of.memos.take(v.id.key); v.memo != nil {
+		if v.memo, putBack = v.subscription.memos.take(v.id.key); v.memo != nil {
 			break
 		}
 		// The duplicate may only be waiting for its row, so have the key's rows written now. If that fails, the attempt finds it out.
@@ -96,38 +100,38 @@ func (v *visit) recall(fromInbox bool) bool {
 		}
 		return false
 	}
-	v.of.runs.resume(&v.memo.run)
+	v.subscription.runs.resume(&v.memo.run)
 	if fromInbox {
-		v.of.lookahead.forget() // the inbox delivers events, so a replay or a refill may have blocked keys
+		v.subscription.lookahead.forget() // the inbox delivers events, so a replay or a refill may have blocked keys
 		v.memo.doubtSuccess(v.d.Row().Again)
 	}
-	v.id.recallSpare(v.memo.spareID)
+	v.id.recallSpareID(v.memo.spareID)
 	return true
 }
 
-// putBack undoes recall. The memo goes back last, because a duplicate may continue at that moment.
-func (v *visit) putBack() {
-	v.of.lookahead.remove(v.d.Event().ID) // the event may have a row now, so a duplicate of it must ask the inbox
-	v.memo.spareID = v.id.spare
+// putBackMemo undoes takeMemo. The memo goes back last, because a duplicate may continue at that moment.
+func (v *visit) putBackMemo() {
+	v.subscription.lookahead.remove(v.d.Event().ID) // the event may have a row now, so a duplicate of it must ask the inbox
+	v.memo.spareID = v.id.spareID
 	keep := !v.recorded && v.memo.hasProgress()
-	v.of.runs.suspend(&v.memo.run, keep)
-	v.of.memos.putBack(v.memo, keep)
+	v.subscription.runs.suspend(&v.memo.run, keep)
+	v.subscription.memos.putBack(v.memo, keep)
 }
 
-// chooseIDForNote finds out early whether the event needs a spare id, if it will get a crash note. Under an id that another event has
-// taken, the crash guard would take the event for a duplicate, and count none of its crashes.
-func (v *visit) chooseIDForNote() {
+// chooseIDForCrashNote finds out early whether the event needs a spare id, if it will get a crash note. Under an id that another event
+// has taken, the crash guard would take the event for a duplicate, and count none of its crashes.
+func (v *visit) chooseIDForCrashNote() {
 	d := &v.d
-	if mayHaveRow(d) || !v.of.core.WantsCrashNote(d) {
+	if mayHaveRow(d) || !v.subscription.core.WantsCrashNote(d) {
 		return
 	}
-	if v.of.config.Outage.Wait(d.Context()) != nil { // the delivery is stopping
+	if v.subscription.config.Outage.Wait(d.Context()) != nil { // the delivery is stopping
 		return
 	}
 	permit := d.TakeStatementPermit()
 	defer permit.Give()
 	if _, err := v.id.findOwnRow(); err != nil { // the attempt asks again, and reports the error
-		v.of.table.logger.Debug("Cannot look up an event's id", d.LogFields(watermill.LogFields{"error": delivery.Describe(err)}))
+		v.subscription.table.logger.Debug("Cannot look up an event's id", d.LogFields(watermill.LogFields{"error": delivery.Describe(err)}))
 	}
 }
 
@@ -145,10 +149,10 @@ func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Re
 	if err := d.Refusal(requireID); err != nil {
 		return delivery.Result{}, err
 	}
-	needed, err := v.of.asker.needsWork(d, &v.id, v.place, v.memo.handled)
+	needed, err := v.subscription.asker.needsWork(d, &v.id, v.place, v.memo.handled)
 	_, isCorrection := header.CorrectionOf(d.Event().Headers)
 	if needed && isCorrection && err == nil {
-		needed, err = v.of.asker.needsCorrection(d, v.place)
+		needed, err = v.subscription.asker.needsCorrection(d, v.place)
 	}
 	if err != nil {
 		return delivery.Result{}, err
@@ -169,12 +173,12 @@ func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Re
 		return delivery.Result{Ending: delivery.Applied}, nil
 	}
 	// The event has a row already, as a parked event or a dead letter, or it must close its original's row. Both need a transaction.
-	outcome, err := v.of.rows.finish(d, v.place, v.link.gone)
+	outcome, err := v.subscription.rows.finish(d, v.place, v.link.gone)
 	if err != nil {
 		return delivery.Result{}, err
 	}
 	if isCorrection {
-		v.of.lookahead.forget() // the original may be among the events that were found to be new
+		v.subscription.lookahead.forget() // the original may be among the events that were found to be new
 	}
 	return v.reportDone(outcome), nil
 }
@@ -182,31 +186,31 @@ func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Re
 // runHandler gives the event to the router. It returns nil if the router's ack counts. setAside means that an operator has asked to make
 // the event a dead letter.
 func (v *visit) runHandler() (setAside bool, err error) {
-	d, parks := &v.d, v.of.config.Parks
+	d, parks := &v.d, v.subscription.config.Parks
 	sent := forRouter(d, v.memo.nacked)
-	v.of.runs.begin(&v.memo.run, d, v.id.payloadHash()) // so that operators see the event if it gets stuck
-	err = v.of.router.run(d, sent, v.link)
+	v.subscription.runs.begin(&v.memo.run, d, v.id.payloadHash()) // so that operators see the event if it gets stuck
+	err = v.subscription.router.run(d, sent, v.link)
 	if !parks && !errors.Is(err, delivery.ErrStopping) && delivery.IsClosed(sent.Nacked()) {
 		v.memo.nacked = sent
 	}
 	holdsUp := err != nil && !parks && !delivery.IsStop(d.Context(), err) // a consumer that parks is not stuck after a nack
-	return v.of.runs.end(&v.memo.run, err, holdsUp), err
+	return v.subscription.runs.end(&v.memo.run, err, holdsUp), err
 }
 
 // failed ends an attempt whose handler has failed with err. Either the core deals with the failure, or the subscriber gets the nack.
 func (v *visit) failed(err error, setAside bool) (delivery.Result, error) {
-	if forCore := v.of.nacks.errorForCore(&v.d, err, setAside); forCore != nil {
+	if forCore := v.subscription.nacks.errorForCore(&v.d, err, setAside); forCore != nil {
 		return delivery.Result{}, forCore
 	}
 	v.nacked = true
-	v.of.nacks.passOn(&v.d, err)
+	v.subscription.nacks.passOn(&v.d, err)
 	return delivery.Result{Ending: delivery.Nacked, Futile: true}, nil
 }
 
 // reportDone calls the hooks for an event whose row is done, and returns the attempt's Result.
 func (v *visit) reportDone(outcome inbox.Outcome) delivery.Result {
 	v.recorded = true
-	v.of.config.Effect.Report(&v.d, outcome, nil)
+	v.subscription.config.Effect.Report(&v.d, outcome, nil)
 	if outcome == inbox.Duplicate {
 		return delivery.Result{Ending: delivery.Duplicate}
 	}
@@ -216,6 +220,6 @@ func (v *visit) reportDone(outcome inbox.Outcome) delivery.Result {
 // Stored implements delivery.Way.
 func (v *visit) Stored(d *delivery.Delivery, settler *delivery.Settler, as inbox.Disposition) {
 	v.recorded = true
-	v.of.lookahead.forget() // the stored event may block its key
+	v.subscription.lookahead.forget() // the stored event may block its key
 	settler.CallOnDisposed(d, as)
 }

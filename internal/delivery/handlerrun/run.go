@@ -22,7 +22,7 @@ var (
 
 // Request is a call that a route wants to have made.
 type Request struct {
-	Step string
+	Step string // names the call among those of its event
 	// Values has the context's values as the middleware left them.
 	Values context.Context //nolint:containedctx // it outlives the transaction that it comes from
 	Call   func(ctx context.Context, key string) (outcome []byte, err error)
@@ -39,14 +39,14 @@ type Outcome struct {
 // Run is one run of an event through its middleware, in one transaction. It is safe for concurrent use, because middleware may
 // run the route on another goroutine. Apart from Call, its methods accept a nil Run, which needs nothing.
 type Run struct {
-	admitted bool
-	outcome  *Outcome
+	mayRun  bool // the throttle lets a handler run
+	outcome *Outcome
 
 	mu       sync.Mutex
 	breaker  *throttle.Breaker
 	report   Report
-	arrivals int   // at the route, with the outcome
-	failure  error // of the first of those
+	arrivals int   // how often middleware has called the route, once the call has an outcome
+	failure  error // the result of the function then
 }
 
 // Report says what the route has done or needs.
@@ -61,9 +61,9 @@ func (r Report) Unfinished() bool { return r.NeedsToken || r.Request != nil }
 
 type key struct{}
 
-// Begin returns a run and the context that carries it. admitted says whether the throttle lets a handler run. outcome is nil before the call.
-func Begin(ctx context.Context, admitted bool, outcome *Outcome) (context.Context, *Run) {
-	r := &Run{admitted: admitted, outcome: outcome}
+// Begin returns a run and the context that carries it. mayRun says whether the throttle lets a handler run. outcome is nil before the call.
+func Begin(ctx context.Context, mayRun bool, outcome *Outcome) (context.Context, *Run) {
+	r := &Run{mayRun: mayRun, outcome: outcome}
 	return context.WithValue(ctx, key{}, r), r
 }
 
@@ -80,8 +80,8 @@ func (r *Run) EnterHandler() bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.report.Ran, r.report.NeedsToken = r.admitted, !r.admitted
-	return r.admitted
+	r.report.Ran, r.report.NeedsToken = r.mayRun, !r.mayRun
+	return r.mayRun
 }
 
 // EnterCall notes the breaker of the route that the event has reached.
@@ -94,8 +94,9 @@ func (r *Run) EnterCall(breaker *throttle.Breaker) {
 	r.breaker = breaker
 }
 
-// Call notes the request if the call has no outcome yet. Otherwise it runs then, but only once in a run. If middleware repeats the
-// route after a failure, Call returns nil, and End has the failure: a retry needs another transaction.
+// Call notes the request if the call has no outcome yet. Otherwise it gives the outcome to then, the route's function that takes it.
+// That happens only once in a run. If middleware repeats the route after a failure, Call returns nil, and End has the failure: a retry
+// needs another transaction.
 func (r *Run) Call(request Request, then func(outcome []byte) error) error {
 	if first, err := r.arrive(request); !first {
 		return err
@@ -107,6 +108,7 @@ func (r *Run) Call(request Request, then func(outcome []byte) error) error {
 	return err
 }
 
+// arrive reports whether the route is reached for the first time with its outcome. Without an outcome, it notes the request.
 func (r *Run) arrive(request Request) (first bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,7 +120,7 @@ func (r *Run) arrive(request Request) (first bool, err error) {
 		return false, errTwoCalls
 	}
 	if r.arrivals++; r.arrivals == 1 {
-		r.failure = failure.ErrUnwound // until then returns
+		r.failure = failure.ErrUnwound // stays if the function then panics
 	}
 	return r.arrivals == 1, nil
 }

@@ -1,5 +1,8 @@
 package order
 
+// This file only warns of middleware inside the transaction that hides a failure or repeats the handler. Unlike watch.go, it rolls
+// nothing back.
+
 import (
 	"database/sql"
 	"errors"

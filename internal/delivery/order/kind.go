@@ -1,4 +1,5 @@
 // Package order finds middleware in a place where it loses events or doubles effects: around Dedup, or inside its transaction.
+// Dedup stands here for whatever begins the handler's transaction.
 //
 // A router does not list its middleware, and middleware is only a function. So this package reads function and file names, from
 // the call stack or from the function itself. It rests on message/router/middleware of Watermill 1.5.3. SelfTest runs the real

@@ -1,5 +1,9 @@
 package order
 
+// Middleware inside the transaction can turn a failure into a success, which would commit the failed handler's writes. This file finds
+// that while the handler runs: the message gets a probe as its context, which reads the call stack of everyone who uses it. That is slow,
+// so only a handler's first calls are watched, unless they show such middleware.
+
 import (
 	"context"
 	"errors"
@@ -36,8 +40,8 @@ var ErrPoisoned = event.Permanent(errors.New("the event is in the poison topic")
 // Watch calls what is inside Dedup, and turns a false success into an error. It is safe for concurrent use.
 type Watch struct {
 	inner message.HandlerFunc
-	calls atomic.Int32
-	found atomic.Bool
+	calls atomic.Int32 // the watched calls; at idleCalls, the watch ends
+	found atomic.Bool  // some middleware is misplaced, so each call is watched
 
 	logger   watermill.LoggerAdapter
 	reported atomic.Uint32 // a set of kinds
@@ -134,17 +138,17 @@ func again(k Kind) error {
 type probe struct {
 	context.Context //nolint:containedctx // it is a context
 
-	mu         sync.Mutex
-	kinds      Kind
-	hadTx      bool
-	retried    bool
-	rewrote    bool // an attempt that had the transaction was retried
-	passed     bool // code behind a Deduplicator ran
-	poisoned   bool
-	poisonInTx bool // the poison queue's publisher asked for the transaction
+	mu                 sync.Mutex
+	kinds              Kind
+	hadTx              bool
+	retried            bool
+	rewrote            bool // an attempt that had the transaction was retried
+	passedDeduplicator bool // code behind a Deduplicator ran
+	poisoned           bool
+	poisonInTx         bool // the poison queue's publisher asked for the transaction
 }
 
-// verdict returns why a call that returned no error must not commit.
+// verdict returns why a call that returned no error must not commit. repeated means that a Deduplicator may have seen the event before.
 func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	switch {
 	case p.poisonInTx && !p.hadTx: // the transaction holds the poisoned copy and nothing else
@@ -155,7 +159,7 @@ func (p *probe) verdict(e inbox.Event, repeated bool) error {
 		return ErrPoisoned
 	case p.rewrote, p.retried && p.kinds&Deduplicator != 0:
 		return again(Retry)
-	case repeated && !p.passed:
+	case repeated && !p.passedDeduplicator:
 		return fmt.Errorf("middleware: %w", Deduplicator.Misplaced())
 	}
 	return nil
@@ -167,8 +171,9 @@ func (p *probe) Done() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.note(frames)
-	if len(frames) > 1 && strings.Contains(frames[0].Function, "cenkalti/backoff") && ofFrame(frames[1]) == Retry ||
-		len(frames) > 0 && strings.HasSuffix(frames[0].Function, retryFunction) {
+	inWatermillsRetry := len(frames) > 1 && strings.Contains(frames[0].Function, "cenkalti/backoff") && ofFrame(frames[1]) == Retry
+	inOwnRetry := len(frames) > 0 && strings.HasSuffix(frames[0].Function, retryFunction)
+	if inWatermillsRetry || inOwnRetry {
 		p.retried, p.rewrote = true, p.hadTx
 	}
 	return p.Context.Done()
@@ -194,7 +199,7 @@ func (p *probe) Value(key any) any {
 func (p *probe) note(frames []runtime.Frame) {
 	kinds := ofFrames(frames) &^ hiding // ReportHiding and WatchCalls log those
 	p.kinds |= kinds
-	p.passed = p.passed || kinds&Deduplicator != 0 && !runs(frames, "(*Deduplicator).IsDuplicate")
+	p.passedDeduplicator = p.passedDeduplicator || kinds&Deduplicator != 0 && !runs(frames, "(*Deduplicator).IsDuplicate")
 }
 
 // inside cuts off the frames of Dedup and of all that surrounds it.

@@ -41,8 +41,8 @@ type ownCommit struct {
 	drafts  []*draft            // nil if the messages need a transaction; they keep their ids from try to try
 	latest  []*draft            // those of the latest write, in one statement or in a transaction
 
-	connected bool // at least one try has got a connection for the write; explain uses this to name the cause of a timeout
-	doubtful  bool // a statement has failed, but it may have committed, or may still commit
+	connected        bool // at least one try has got a connection for the write; explain uses this to name the cause of a timeout
+	mayHaveCommitted bool // a statement has failed with an unknown outcome, and may even commit later
 }
 
 // commit writes all messages or none, within postgres.SettleTimeout. Like a broker's publisher, it continues even if the messages'
@@ -72,6 +72,7 @@ func (p *Publisher) commit(topic string, messages []*message.Message) error {
 }
 
 // keepDoubts saves the ids that a repeat of this failed Publish needs. Even a certain failure proves nothing about an earlier Publish.
+// unknown means that this Publish may have committed (doubts.go).
 func (c *ownCommit) keepDoubts(unknown bool) {
 	for i, id := range c.earlier {
 		if unknown {
@@ -115,7 +116,9 @@ func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
 			return nil
 		}
 		c.identify(c.topic, d)
-		if bytes += len(d.Payload); d.origin == chosen || len(c.messages) > 1 && (d.mayConflict() || bytes > maxListBytes) {
+		bytes += len(d.Payload)
+		isList := len(c.messages) > 1
+		if d.origin == chosen || isList && (d.mayConflict() || bytes > maxListBytes) {
 			return nil
 		}
 		drafts = append(drafts, d)
@@ -178,7 +181,7 @@ func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	}
 	err := c.insert(c.topic, c.drafts)
 	// Nobody else has these random ids, so a conflict means that an earlier try has stored the events.
-	if c.doubtful && (err == nil || errors.Is(err, outbox.ErrConflict)) {
+	if c.mayHaveCommitted && (err == nil || errors.Is(err, outbox.ErrConflict)) {
 		// That try may have committed only on the primary: if its statement was cancelled or its session killed, it stopped waiting for
 		// the synchronous standby. So wait for the standby before reporting success.
 		_, err = postgres.AwaitStandby(ctx, c.session.Conn, c.schema, "")
@@ -186,13 +189,13 @@ func (c *ownCommit) inOneStatement(ctx context.Context) error {
 	if err = postgres.Confirmed(ctx, err); err == nil {
 		return nil
 	}
-	c.doubtful = c.doubtful || !event.IsPermanent(err) && !postgres.RolledBack(err)
+	c.mayHaveCommitted = c.mayHaveCommitted || !event.IsPermanent(err) && !postgres.RolledBack(err)
 	return err
 }
 
 // explain adds two facts to the last try's error, where they apply: that the events may have committed, and why the time ran out.
 func (c *ownCommit) explain(ctx context.Context, err error) error {
-	if c.doubtful {
+	if c.mayHaveCommitted {
 		err = fmt.Errorf("%w: %w", outbox.ErrOutcomeUnknown, err)
 	}
 	switch {

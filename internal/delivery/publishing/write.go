@@ -206,9 +206,9 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 			continue
 		}
 		limit = 1
-		if isCopy, err := p.resolve(topic, drafts[0], storedID); err != nil {
+		if isDuplicate, err := p.resolve(topic, drafts[0], storedID); err != nil {
 			return err
-		} else if isCopy {
+		} else if isDuplicate {
 			drafts = drafts[1:]
 		}
 	}
@@ -233,8 +233,8 @@ func untilRepeatedID(drafts []*draft) []*draft {
 }
 
 // resolve handles a conflict between the draft and the stored event with the id storedID. If both have the same id, topic and payload,
-// the draft is a duplicate: isCopy is true, and the caller skips it. Otherwise resolve changes the draft so that it can be inserted.
-func (p *Publisher) resolve(topic string, d *draft, storedID string) (isCopy bool, err error) {
+// the draft is a duplicate, and insert skips it. Otherwise resolve changes the draft so that it can be inserted.
+func (p *Publisher) resolve(topic string, d *draft, storedID string) (isDuplicate bool, err error) {
 	if storedID != d.id() { // the ids differ, so the conflict is about the aggregate's version
 		d.unindexed = true
 		return false, nil

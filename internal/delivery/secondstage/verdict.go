@@ -1,5 +1,8 @@
 package secondstage
 
+// Middleware such as PoisonQueue can turn any error into an ack. So the ack of an interrupted delivery counts only if the inbox has
+// recorded the event. Subscription.ackCounts applies that rule.
+
 import (
 	"sync/atomic"
 

@@ -147,6 +147,7 @@ func (s *streak) isOutage() bool {
 	return len(s.first.keys) >= keysToOpen || len(s.first.keys) > 1 && s.first.tries >= triesToOpen
 }
 
+// isLong reports whether so many tries have failed that the breaker opens, even if they were retries.
 func (s *streak) isLong() bool { return len(s.all.keys) >= keysToOpen && s.all.tries >= triesToOpen }
 
 // extend notes the time of a failure, and returns for how long calls have failed.
