@@ -3,5 +3,5 @@
 //	status, err := carrier.ReadStatus(ctx, db, "")
 //
 // The command "millrace carrier switch" changes the carrier. Under Debezium the database refuses a relay, a deliver_at in the
-// future, a pause and the discard of a pending event, each with outbox.ErrCarrier. Timers work.
+// future, a pause and the discard of a pending event. Timers work.
 package carrier

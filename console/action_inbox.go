@@ -262,7 +262,7 @@ func (c *console) correct(ctx context.Context, ch *change) error {
 		return err
 	}
 	corrected, err := c.store.Correct(ctx, correction, publisher, ch.by)
-	if conflict, ok := errors.AsType[*outbox.ConflictError](err); ok && conflict.Constraint == "outbox_aggregate_version_key" && version != "" {
+	if conflict, ok := errors.AsType[*outboxdb.ConflictError](err); ok && conflict.Constraint == "outbox_aggregate_version_key" && version != "" {
 		err = fmt.Errorf("Another event of %s/%s already has the version %q. Search for the aggregate to see its versions, and enter a free number.",
 			history.Written.AggregateType, history.Written.AggregateID, version)
 	}

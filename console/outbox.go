@@ -14,7 +14,6 @@ import (
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/timers"
 	"github.com/millrace-go/millrace/internal/views/verdict"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 const topicsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic limit 100`
@@ -35,8 +34,8 @@ type topic struct {
 	Since            time.Time
 }
 
-func parkedFilter(p *page) outbox.ParkedFilter {
-	return outbox.ParkedFilter{
+func parkedFilter(p *page) outboxdb.Filter {
+	return outboxdb.Filter{
 		State: usertext.Word(p.filter("state")), Topic: p.filter("topic"), Tenant: p.Query.Get("tenant"), Key: p.Query.Get("key"), EventType: p.filter("type"),
 	}
 }
@@ -51,7 +50,7 @@ func (c *console) outbox(ctx context.Context, p *page) (err error) {
 		return err
 	}
 	v, err := shared(ctx, c, p, fmt.Sprintf("outbox %#v", filter), briefly, func(ctx context.Context) (v outboxPage, err error) {
-		if v.Parked, err = outboxdb.NewReader(c.db, c.config.Schema).List(ctx, outboxdb.Filter(filter)); err != nil {
+		if v.Parked, err = outboxdb.NewReader(c.db, c.config.Schema).List(ctx, filter); err != nil {
 			return v, err
 		}
 		if v.Timers, err = timers.List(ctx, c.db, c.config.Schema, timers.Filter{}, previewRows); err != nil {

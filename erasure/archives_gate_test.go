@@ -14,9 +14,11 @@ import (
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
+	"github.com/millrace-go/millrace/internal/format/archive"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -97,24 +99,23 @@ func TestAnArchiveWithoutFilesIsNotMissing(t *testing.T) {
 func TestAnArchiveOutlivesItsCleanerUntilAPersonSaysThatItIsGone(t *testing.T) {
 	t.Parallel()
 	r, _ := archived(t)
-	cleaner, err := retention.NewCleaner(r.db, retention.Config{}, nil)
-	require.NoError(t, err)
-	require.NoError(t, cleaner.ForgetCleaner(t.Context(), r.text("select name from millrace.retention_cleaner"), by, false))
-	require.ErrorIs(t, cleaner.ForgetArchive(t.Context(), r.dir, by, false), retention.ErrArchiveExists)
-	_, err = erasure.Erase(t.Context(), r.eraser, customer, by)
+	operator := retentionops.Operator{DB: r.db}
+	require.NoError(t, operator.ForgetCleaner(t.Context(), r.text("select name from millrace.retention_cleaner"), by, false))
+	require.ErrorIs(t, operator.ForgetArchive(t.Context(), r.dir, by, false), retentionops.ErrArchiveExists)
+	_, err := erasure.Erase(t.Context(), r.eraser, customer, by)
 	require.NoError(t, err)
 	require.Empty(t, r.holders(secret))
 
 	require.NoError(t, os.RemoveAll(r.dir))
-	require.NoError(t, cleaner.ForgetArchive(t.Context(), r.dir, by, true))
+	require.NoError(t, operator.ForgetArchive(t.Context(), r.dir, by, true))
 	onlyArchived := erasure.Request{AggregateType: "customer", AggregateID: "43"}
 	_, err = erasure.Erase(t.Context(), r.eraser, onlyArchived, by)
-	require.ErrorIs(t, err, outbox.ErrNotFound)
+	require.ErrorIs(t, err, outboxdb.ErrNotFound)
 	require.ErrorContains(t, err, r.dir+" does not exist here")
 
-	require.NoError(t, cleaner.ForgetArchive(t.Context(), r.dir, by, false))
+	require.NoError(t, operator.ForgetArchive(t.Context(), r.dir, by, false))
 	require.Equal(t, r.dir, r.text("select subject from millrace.audit where action = 'retention.forget_archive'"))
-	require.ErrorIs(t, cleaner.ForgetArchive(t.Context(), r.dir, by, false), inbox.ErrNotFound)
+	require.ErrorIs(t, operator.ForgetArchive(t.Context(), r.dir, by, false), inbox.ErrNotFound)
 	_, err = erasure.Erase(t.Context(), r.eraser, onlyArchived, by)
 	require.NotContains(t, err.Error(), r.dir)
 }
@@ -196,7 +197,7 @@ func TestADamagedFileIsReportedAndAnEditedOneStaysRefused(t *testing.T) {
 	require.ErrorContains(t, err, "cut.jsonl.gz")
 	require.Empty(t, r.holders(secret))
 	_, err = retention.Restore(t.Context(), testkit.Migrated(t), retention.RestoreConfig{Archive: r.dir}, by)
-	require.ErrorIs(t, err, retention.ErrArchive)
+	require.ErrorIs(t, err, archive.ErrDamaged)
 }
 
 func TestAPoisonCopyWithADerivedIDIsListedWhileTheOutboxHasIt(t *testing.T) {

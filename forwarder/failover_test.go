@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 // A promoted replica keeps the lease and the frontier, but may lack the last transactions. The positions in the relay's
@@ -79,10 +79,10 @@ func TestSequenceBehindTheTableIsRefusedAndCanBeMended(t *testing.T) {
 	} {
 		testkit.Exec(t, db, reset)
 		_, err = f.RunOnce(t.Context(), 10)
-		require.ErrorIs(t, err, outbox.ErrSequenceBehind)
+		require.ErrorIs(t, err, outboxdb.ErrSequenceBehind)
 	}
 	refused := newForwarder(t, db, wire, forwarder.Config{})
-	require.ErrorIs(t, refused.Run(t.Context()), outbox.ErrSequenceBehind)
+	require.ErrorIs(t, refused.Run(t.Context()), outboxdb.ErrSequenceBehind)
 	require.NoError(t, refused.Close(), "not a minute's wait for what never ran")
 	_, remedy, found := strings.Cut(err.Error(), "run: ")
 	require.True(t, found, err)

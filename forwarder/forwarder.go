@@ -120,7 +120,7 @@ type Forwarder struct {
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
 //
 // With kafka.Publisher, the outbox stores its partitioner and its Kafka cluster. A relay of another cluster sends nothing, until you
-// call [outbox.Operator.ConfirmCluster].
+// run "millrace outbox confirm --cluster ID".
 func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger watermill.LoggerAdapter) (*Forwarder, error) {
 	config.setDefaults()
 	if err := config.Validate(); err != nil {

@@ -120,5 +120,5 @@ func (c *moveCheck) logOldTables(ctx context.Context) {
 	}
 }
 
-// keysMove recognises kafka.ErrKeysMove by its class, because this package must not import a Kafka client.
+// keysMove recognises transport.ErrKeysMove by its class.
 func keysMove(err error) bool { return event.Class(err) == "keys_move" }

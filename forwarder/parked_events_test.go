@@ -124,7 +124,7 @@ func TestAnEditedEventGoesWhereAndAsItWasEdited(t *testing.T) {
 		run(t, db, publisher, config)
 		isParked(t, db, "order-1-1", "quarantined")
 		colour := "red"
-		changes, err := operator(t, db).Edit(t.Context(), outbox.Edit{Topic: "oversized", Metadata: map[string]*string{"colour": &colour, "event_type": nil}}, of("order-1-1"))
+		changes, err := operator(t, db).Edit(t.Context(), outboxdb.Edit{Topic: "oversized", Metadata: map[string]*string{"colour": &colour, "event_type": nil}}, of("order-1-1"))
 		done(t, changes, err)
 		settled(t, db)
 		allInOrder(t, wire, 1, 3)
@@ -176,7 +176,7 @@ func TestARetryOrderedDuringTheLastAttemptIsNotLost(t *testing.T) {
 	obeyed(t, db)
 	b.open()
 	isParked(t, db, "order-1-1", "quarantined") // after two more attempts
-	changes, err = operator(t, db).Edit(t.Context(), outbox.Edit{Topic: "oversized"}, of("order-1-1"))
+	changes, err = operator(t, db).Edit(t.Context(), outboxdb.Edit{Topic: "oversized"}, of("order-1-1"))
 	done(t, changes, err)
 	settled(t, db)
 	require.Equal(testkit.Promise(t), []string{"order-1-1", "order-1-2", "order-1-3"}, wireOf(&wire.recorder, "1"))

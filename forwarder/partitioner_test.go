@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -191,7 +192,7 @@ func TestVersionedEventsWaitIfTheirKeysWouldMove(t *testing.T) {
 			earlier(t, topic)
 			writeKeys(t, db, topic)
 			sent, err := relayOnce(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{}))
-			require.ErrorIs(t, err, kafka.ErrKeysMove)
+			require.ErrorIs(t, err, transport.ErrKeysMove)
 			require.ErrorContains(t, err, `(kafka.partitioner) to "java"`)
 			require.Zero(t, sent)
 

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 func down(string, *message.Message) error { return errors.New("not connected") }
@@ -89,7 +89,7 @@ func TestADiscardOfAnEventInFlightSaysThatItCameTooLate(t *testing.T) {
 	eventually(t, func() bool { return parkedRows(t, db, "scheduled") == 1 }, "the relay has not read since the request")
 	b.open()
 	err := <-answer
-	require.ErrorIs(t, err, outbox.ErrNotParked)
+	require.ErrorIs(t, err, outboxdb.ErrNotParked)
 	require.ErrorContains(t, err, "too late")
 	eventually(t, func() bool { return requests() == 0 }, "the request stays")
 	require.Empty(t, parkedState(t, db, "order-1-1"))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
@@ -92,7 +93,7 @@ func TestSQLRefusesBadEventsAndSaysWhy(t *testing.T) {
 		`repeat('t', 250), 'e', '1'`:                             "1 to 249",
 		`'t', repeat('ä', 128), '1'`:                             "event_type is 256 bytes long",
 		`'t', 'e', null`:                                         "exactly one of payload",
-		`'t', 'e', to_jsonb(repeat('x', 1000000))`:               fmt.Sprint("the limit is ", outbox.DefaultMaxRecordBytes),
+		`'t', 'e', to_jsonb(repeat('x', 1000000))`:               fmt.Sprint("the limit is ", outboxdb.DefaultMaxRecordBytes),
 		valid + `tombstone => true`:                              "exactly one of payload",
 		valid + `'seat', null`:                                   "aggregate_id NULL go together",
 		valid + `'seat', ''`:                                     "go together",

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -61,7 +62,7 @@ func TestRestartsDuringAnOutageBlameNoEvent(t *testing.T) {
 }
 
 func TestThousandsOfRefusedEventsDoNotStopThoseBehindThem(t *testing.T) {
-	for by, limit := range map[string]int{"the publisher": 4096, "the broker": kafka.DefaultMaxMessageBytes} {
+	for by, limit := range map[string]int{"the publisher": 4096, "the broker": transport.DefaultMaxMessageBytes} {
 		t.Run("refused by "+by, func(t *testing.T) {
 			s := newSystem(t, 1)
 			s.topic += "-small"

@@ -131,20 +131,22 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 	testkit.Exec(t, s.db, `insert into millrace.outbox_parked (shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, state, blocks, attempts, stage, error_class, first_error, last_error)
 		select shard, position, event_id, topic, partition_key, aggregate_type, aggregate_id, case event_id when 'a-v2' then 'blocked' else 'quarantined' end, true, 4, 'publish', 'permanent', 'first', 'last'
 		  from millrace.outbox where event_id <> 'c-v1' order by position`)
-	o, err := outbox.NewOperator(operator.db, outbox.OperatorConfig{Actor: "ann"})
+	o, err := outboxdb.NewOperator(operator.db, outboxdb.OperatorConfig{Actor: "ann"})
 	require.NoError(t, err)
-	on := func(id string) outbox.Operation { return outbox.Operation{EventIDs: []string{id}, Reason: "mended"} }
-	done := func(changes []outbox.Change, err error) {
+	on := func(id string) outboxdb.Operation {
+		return outboxdb.Operation{EventIDs: []string{id}, Reason: "mended"}
+	}
+	done := func(changes []outboxdb.Change, err error) {
 		t.Helper()
 		require.NoError(t, err)
 		require.Len(t, changes, 1)
 		require.NoError(t, changes[0].Err)
 	}
 	done(o.Assign(t.Context(), "ann", on("a-v1")))
-	done(o.Edit(t.Context(), outbox.Edit{Topic: s.topic + ".repaired"}, on("a-v1")))
+	done(o.Edit(t.Context(), outboxdb.Edit{Topic: s.topic + ".repaired"}, on("a-v1")))
 	done(o.Retry(t.Context(), on("a-v1")))
 	done(o.Discard(t.Context(), on("b-v1")))
-	pause := outbox.Pause{Topic: s.topic, Reason: "repair"}
+	pause := outboxdb.Pause{Topic: s.topic, Reason: "repair"}
 	require.NoError(t, o.Pause(t.Context(), pause, false))
 	require.NoError(t, o.Resume(t.Context(), pause, false))
 	for name, look := range map[string]func() error{
@@ -167,7 +169,7 @@ func TestOutboxOperatorsNeedNoMoreThanTheirRights(t *testing.T) {
 
 	requested, err := o.Discard(t.Context(), on("c-v1"))
 	require.NoError(t, err)
-	require.ErrorIs(t, requested[0].Err, outbox.ErrDiscardRequested)
+	require.ErrorIs(t, requested[0].Err, outboxdb.ErrDiscardRequested)
 	relay, err := outbox.NewSubscriber(s.as(migrations.Relay).db, outbox.SubscriberConfig{}, s.logs)
 	require.NoError(t, err)
 	_, err = relay.RunOnce(t.Context(), 10, func(*message.Message) error { return nil })

@@ -19,9 +19,9 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-func (s *system) operator() *outbox.Operator {
+func (s *system) operator() *outboxdb.Operator {
 	s.t.Helper()
-	operator, err := outbox.NewOperator(s.db, outbox.OperatorConfig{Actor: "ann"})
+	operator, err := outboxdb.NewOperator(s.db, outboxdb.OperatorConfig{Actor: "ann"})
 	require.NoError(s.t, err)
 	return operator
 }
@@ -50,7 +50,7 @@ func TestARowThatCannotBeReadHoldsUpNothing(t *testing.T) {
 	require.Contains(t, shown.MetadataError, "column metadata")
 
 	testkit.Exec(t, s.db, `update millrace.outbox set metadata = '{}' where event_id = 'bad-v1'`)
-	changes, err := s.operator().Retry(context.Background(), outbox.Operation{EventIDs: []string{"bad-v1"}, Reason: "repaired"})
+	changes, err := s.operator().Retry(context.Background(), outboxdb.Operation{EventIDs: []string{"bad-v1"}, Reason: "repaired"})
 	require.NoError(t, err)
 	require.Len(t, changes, 1)
 	require.NoError(t, changes[0].Err)
@@ -138,9 +138,9 @@ func TestEventThatIsTooLargeIsPassedWhereThePolicySaysSo(t *testing.T) {
 
 	// Repaired, it comes late.
 	s.limitTopic("1048588")
-	operator, err := outbox.NewOperator(s.db, outbox.OperatorConfig{Actor: "ann"})
+	operator, err := outboxdb.NewOperator(s.db, outboxdb.OperatorConfig{Actor: "ann"})
 	require.NoError(t, err)
-	_, err = operator.Retry(t.Context(), outbox.Operation{EventIDs: []string{"a-v1"}, Reason: "limit raised"})
+	_, err = operator.Retry(t.Context(), outboxdb.Operation{EventIDs: []string{"a-v1"}, Reason: "limit raised"})
 	require.NoError(t, err)
 	s.awaitSent()
 	s.requireSentInOrder([]string{"a-v2", "a-v3", "a-v1"})

@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/kafka/internal/producer"
 )
 
 func newPublisher(t *testing.T, config kafka.PublisherConfig) *kafka.Publisher {
@@ -234,7 +235,7 @@ func TestFaultsOfTheSenderAreNotBlamedOnMessages(t *testing.T) {
 		require.ErrorIs(t, results[0].err, event.ErrTopicUnavailable)
 		require.ErrorContains(t, results[0].err, remedy)
 		if strings.Contains(refusal.Message, "TIMESTAMP") {
-			require.ErrorIs(t, p.Health(), kafka.ErrClock)
+			require.ErrorIs(t, p.Health(), producer.ErrClock)
 			own := newPublisher(t, kafka.PublisherConfig{Connection: connection, Marshaler: dated{}})
 			require.True(t, event.IsPermanent(own.Publish("t", keyed("k", 0, 1)...)), "a timestamp that belongs to the message")
 		}

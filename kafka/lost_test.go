@@ -62,7 +62,7 @@ func TestRecordsDeletedWhileTheGroupWasAwayAreReported(t *testing.T) {
 	expected := []kafka.Lost{{Topic: topic, Partition: 0, From: 2, To: 10}}
 	testkit.Eventually(t, func() bool { return len(lost.get()) > 0 }, 30*time.Second, 10*time.Millisecond)
 	require.Equal(t, expected, lost.get())
-	require.EqualValues(t, 8, expected[0].Records())
+	require.EqualValues(t, 8, expected[0].To-expected[0].From)
 	require.Len(t, logger.Captured()[watermill.ErrorLogLevel], 1)
 	require.ErrorContains(t, logger.Captured()[watermill.ErrorLogLevel][0].Err, "offsets 2 to 9 were deleted")
 	publish(t, topic, keyed("k", 10, 1)...)

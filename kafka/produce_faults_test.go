@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/kafka/internal/producer"
 )
 
 func TestRefusedBatchIsSentAgainLater(t *testing.T) {
@@ -60,7 +61,7 @@ func TestEveryInSyncReplicaIsWaitedFor(t *testing.T) {
 func TestBrokersVerdictsAreClassified(t *testing.T) {
 	t.Parallel()
 	for verdict, check := range map[*kerr.Error]func(*testing.T, error){
-		kerr.TopicAuthorizationFailed:   func(t *testing.T, err error) { require.ErrorIs(t, err, kafka.ErrTopicDenied) },
+		kerr.TopicAuthorizationFailed:   func(t *testing.T, err error) { require.ErrorIs(t, err, producer.ErrTopicDenied) },
 		kerr.ClusterAuthorizationFailed: func(t *testing.T, err error) { require.False(t, event.IsPermanent(err)) },
 		kerr.InvalidRecord:              func(t *testing.T, err error) { require.True(t, event.IsPermanent(err)) },
 		kerr.MessageTooLarge:            func(t *testing.T, err error) { require.ErrorIs(t, err, kafka.ErrTooLarge) },

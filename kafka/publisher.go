@@ -68,7 +68,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 // message's context ends first, Publish stops waiting for that message, and its outcome is unknown. Without messages Publish does
 // nothing. If a message is nil, Publish sends none and returns event.ErrInvalid.
 //
-// The error joins all failures and names their event_ids. It can match ErrUnknownTopic, ErrTopicDenied, ErrTooLarge (permanent)
+// The error joins all failures and names their event_ids. It can match ErrUnknownTopic, ErrTooLarge (permanent)
 // and ErrClosed. event.ErrNotAttempted marks a message that was not sent because an earlier message failed.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if err := p.producer.Publish(topic, messages); err != nil {
@@ -93,7 +93,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 //
 // A permanent error (event.IsPermanent) concerns only its message: ErrTooLarge, an invalid topic name, or a record that the
 // broker refused when sent alone. Any other error is not the message's fault, and the outcome may be unknown. Until a topic's
-// partitions are known, each failure concerns the whole topic: ErrUnknownTopic, ErrTopicDenied, an error of
+// partitions are known, each failure concerns the whole topic: ErrUnknownTopic, a missing right, an error of
 // PublisherConfig.CheckPartitions, or no answer from any broker.
 func (p *Publisher) Produce(
 	ctx context.Context,
@@ -107,7 +107,7 @@ func (p *Publisher) Produce(
 }
 
 // Partitions returns the partition count that the publisher uses for the topic. It asks the cluster if the count is unknown. The
-// error can match ErrUnknownTopic, ErrTopicDenied, ErrClosed or the error of PublisherConfig.CheckPartitions.
+// error can match ErrUnknownTopic, ErrClosed or the error of PublisherConfig.CheckPartitions.
 func (p *Publisher) Partitions(ctx context.Context, topic string) (int32, error) {
 	n, err := p.producer.Partitions(ctx, topic)
 	if err != nil {

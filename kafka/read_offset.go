@@ -68,9 +68,6 @@ type Lost struct {
 	From, To  int64 // the first offset that is lost, and the first that is not
 }
 
-// Records returns the number of offsets in the range.
-func (l Lost) Records() int64 { return l.To - l.From }
-
 func (l Lost) String() string {
 	return fmt.Sprintf("%s partition %d: offsets %d to %d were deleted before they were read", l.Topic, l.Partition, l.From, l.To-1)
 }

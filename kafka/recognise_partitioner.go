@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/kafka/internal/producer"
 )
 
 // recognise implements transport.Kafka.Recognise. The outbox's receipts come first, because they show only its own events, and need no
@@ -25,7 +26,7 @@ func (p *Publisher) recognise(ctx context.Context, sent []transport.Placed, topi
 		}
 		if _, asked := counts[s.Topic]; !asked && s.Partitions == 0 {
 			n, err := p.Partitions(transport.OnlyLook(ctx), s.Topic)
-			if err != nil && !errors.Is(err, ErrUnknownTopic) && !errors.Is(err, ErrTopicDenied) {
+			if err != nil && !errors.Is(err, ErrUnknownTopic) && !errors.Is(err, producer.ErrTopicDenied) {
 				return "", err
 			}
 			counts[s.Topic] = n
@@ -37,7 +38,7 @@ func (p *Publisher) recognise(ctx context.Context, sent []transport.Placed, topi
 	}
 	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
 		switch _, err := readNewest(ctx, p.config.Connection, topic, nil, records.add); {
-		case errors.Is(err, ErrTopicDenied):
+		case errors.Is(err, producer.ErrTopicDenied):
 			unread = fmt.Errorf("topic %q: %w", topic, err)
 		case err != nil && !errors.Is(err, ErrUnknownTopic):
 			return "", fmt.Errorf("kafka: inspect %q: %w", topic, err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -54,7 +55,7 @@ func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 			report, err := l.Repair(t.Context(), publisher(c.given), ledger.RepairRequest{By: operator})
 			require.Len(t, log.Captured()[watermill.ErrorLogLevel], c.warnings)
 			if c.refused {
-				require.ErrorIs(t, err, kafka.ErrKeysMove)
+				require.ErrorIs(t, err, transport.ErrKeysMove)
 				require.ErrorContains(t, err, "kafka.partitioner")
 				require.Zero(t, report.Sent)
 			} else {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -36,7 +37,7 @@ func TestAReaderCountsByItsOffsetsAndEveryCleanerWaitsForIt(t *testing.T) {
 
 	a.reconcile()
 	cleaned := a.clean(retention.Config{})
-	require.Equal(t, []int64{4, 2}, []int64{cleaned.Deleted["outbox"], cleaned.Kept[retention.KeptNotConsumed]})
+	require.Equal(t, []int64{4, 2}, []int64{cleaned.Deleted["outbox"], cleaned.Kept[retentionops.KeptNotConsumed]})
 
 	cleaner, err := retention.NewCleaner(a.db, retention.Config{}, nil)
 	require.NoError(t, err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/views/findings"
 	"github.com/millrace-go/millrace/ledger"
@@ -28,7 +29,7 @@ func TestAnOpenFindingOutlivesItsRunAndTheRunOfAnOlderProgram(t *testing.T) {
 	s.expire()
 	s.olderProgramRuns()
 	s.exec(`delete from millrace.ledger_run where number is not null`)
-	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retention.KeptFlagged])
+	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retentionops.KeptFlagged])
 	require.NoError(t, s.store().Explain(t.Context(), ledger.KindMissingInTopic, "lost0-v1", by))
 	require.Equal(t, bothLost[1:], found(s.incremental(config)))
 
@@ -184,7 +185,7 @@ func TestAFindingOfACondensedRunKeepsItsEvent(t *testing.T) {
 	newest := s.run(config).RunID
 	const rows = `select count(*) from millrace.ledger_finding where run_id::text like $1 and state = 'open'`
 	require.Equal(t, []int{0, 2}, []int{value[int](s, rows, consulted), value[int](s, rows, newest)})
-	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retention.KeptFlagged])
+	require.EqualValues(testkit.Promise(t), 2, s.clean(retention.Config{}).Kept[retentionops.KeptFlagged])
 }
 
 func TestARunProvesOldEventsAgainAfterAPurgeAndARestart(t *testing.T) {
@@ -203,7 +204,7 @@ func TestARunProvesOldEventsAgainAfterAPurgeAndARestart(t *testing.T) {
 	require.Zero(t, report.Operations, "their inbox rows may be gone")
 	result := s.clean(retention.Config{})
 	require.EqualValues(testkit.Promise(t), 3, result.Deleted["outbox"])
-	require.Zero(t, result.Kept[retention.KeptUnreconciled])
+	require.Zero(t, result.Kept[retentionops.KeptUnreconciled])
 }
 
 func TestOldEventsAreProvenOnlyOnceACleanerMayDeleteThem(t *testing.T) {

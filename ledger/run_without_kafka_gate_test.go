@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -57,7 +58,7 @@ func TestForgettingAConsumerEndsItsLosses(t *testing.T) {
 	s.deliver("lost")
 	s.moveCursor("mail", 1)
 	require.Len(t, found(s.run(onTheLog)), 1)
-	require.EqualValues(t, 1, s.sweep(keepsNothing).Kept[retention.KeptFlagged])
+	require.EqualValues(t, 1, s.sweep(keepsNothing).Kept[retentionops.KeptFlagged])
 	s.retire("mail")
 	report := s.run(onTheLog)
 	require.True(t, report.Balanced)

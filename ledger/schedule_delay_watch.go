@@ -10,13 +10,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/outage"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 // Level is how long the oldest event has waited to be published.
@@ -74,7 +74,7 @@ type Watch struct {
 	db       *sql.DB
 	config   WatchConfig
 	logger   watermill.LoggerAdapter
-	operator *outbox.Operator
+	operator *outboxdb.Operator
 	loop     *loop.Loop
 	level    Level // of the latest check; only Run uses it
 }
@@ -85,7 +85,7 @@ func NewWatch(db *sql.DB, config WatchConfig, logger watermill.LoggerAdapter) (*
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("ledger: watch: %w", err)
 	}
-	operator, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: config.Schema})
+	operator, err := outboxdb.NewOperator(db, outboxdb.OperatorConfig{Schema: config.Schema})
 	if err != nil {
 		return nil, fmt.Errorf("ledger: watch: %w", err)
 	}

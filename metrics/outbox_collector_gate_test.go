@@ -30,7 +30,7 @@ func TestHeldTopicsDoNotMakeAScrapeReadTheOutbox(t *testing.T) {
 	defer conn.Close()
 	// millrace_objective_level comes from an exact count, which reads the events once, not once for each topic.
 	r.execute(`update millrace.outbox_shard set frontier_snapshot = pg_current_snapshot()`)
-	totals, err := os.ReadFile("../outbox/sql/operator_totals.sql")
+	totals, err := os.ReadFile("../internal/database/outboxdb/sql/operator_totals.sql")
 	require.NoError(t, err)
 	testkit.NoNodeLooksAtMore(t, conn, postgres.Statement(strings.ReplaceAll(string(totals), "$1", "true"), "millrace"), 500_000)
 

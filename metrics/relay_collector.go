@@ -104,5 +104,9 @@ func histogram(description *prometheus.Desc, h outbox.Histogram) prometheus.Metr
 		upTo += h.Counts[n]
 		buckets[bound] = upTo
 	}
-	return prometheus.MustNewConstHistogram(description, h.Count(), h.Sum, buckets)
+	var all uint64
+	for _, n := range h.Counts {
+		all += n
+	}
+	return prometheus.MustNewConstHistogram(description, all, h.Sum, buckets)
 }

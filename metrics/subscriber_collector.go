@@ -134,7 +134,7 @@ func (c *SubscriberCollector) Add(consumer string, stats func(ctx context.Contex
 // Lost counts records that were deleted before they were read.
 func (c *SubscriberCollector) Lost(consumer string, lost kafka.Lost) {
 	key := series{consumer, lost.Topic, c.label(lost.Partition, int(lost.Partition)+1)}
-	c.lost.WithLabelValues(key.consumer, key.topic, key.partition).Add(float64(lost.Records()))
+	c.lost.WithLabelValues(key.consumer, key.topic, key.partition).Add(float64(lost.To - lost.From))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ranges[key] = lost

@@ -6,12 +6,13 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
 // SplitAndJoin is an event's way through the columns, without a database.
 func SplitAndJoin(topic string, msg *message.Message) (*message.Message, error) {
-	in, err := newInsertion(topic, []*message.Message{msg}, parseStrictly, DefaultMaxRecordBytes)
+	in, err := newInsertion(topic, []*message.Message{msg}, parseStrictly, outboxdb.DefaultMaxRecordBytes)
 	if err != nil {
 		return nil, err
 	}

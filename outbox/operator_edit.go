@@ -2,16 +2,21 @@ package outbox
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
+	"time"
 
-	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/naming"
-	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/engine"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 )
+
+// Edit changes the topic or the metadata that parked events are sent with. It works in every state except discarded, and requires
+// Operation.Reason.
+func (o *Operator) Edit(ctx context.Context, edit Edit, op Operation) ([]Change, error) {
+	changes, err := o.operator.Edit(ctx, outboxdb.Edit(edit), outboxdb.Operation{
+		EventIDs: op.EventIDs, Matching: outboxdb.Filter(op.Matching), Expect: op.Expect, Reason: op.Reason, DryRun: op.DryRun,
+	})
+	return convert(changes, func(c outboxdb.Change) Change {
+		return Change{c.EventID, c.State, convert(c.Differences, func(d outboxdb.Difference) Difference { return Difference(d) }), c.Err}
+	}), err
+}
 
 // Edit describes changes to how a parked event is sent. The event's row in the outbox never changes.
 type Edit struct {
@@ -27,117 +32,75 @@ type Edit struct {
 	Retry *bool
 }
 
-// identity lists the metadata keys that an edit must not change.
-var identity = []string{
-	event.IDKey, event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.PartitionKeyKey, event.DeliverAtKey,
-	event.UUIDKey,
+// Validate returns an error that lists every invalid field.
+func (e Edit) Validate() error { return outboxdb.Edit(e).Validate() }
+
+// Operation selects the parked events to change and gives the reason.
+type Operation struct {
+	// EventIDs names the events, at most 10,000. An event that cannot be changed has an error in its Change. If EventIDs is
+	// nil, Matching selects the events, and those that cannot be changed stay as they are.
+	EventIDs []string
+	Matching ParkedFilter
+
+	// Expect is the number of events that you expect to change. If the number differs, nothing changes and the error is
+	// ErrUnexpectedCount. Nil accepts any number.
+	Expect *int
+
+	// Reason is written to the audit. Edit requires it.
+	Reason string
+
+	// DryRun reports what would happen, without locking or writing anything.
+	DryRun bool
+}
+
+// ParkedFilter selects parked events. An empty field matches every event.
+type ParkedFilter struct {
+	State      string // scheduled, retrying, blocked, quarantined or discarded
+	Topic      string // as published, without an operator's edit
+	Owner      string
+	ErrorClass string
+
+	// Set both AggregateType and AggregateID, or neither.
+	AggregateType string
+	AggregateID   string
+
+	// OlderThan selects events that have been parked for at least this long. The precision is one millisecond.
+	OlderThan time.Duration
+
+	// After selects the events that were parked after this entry. "millrace outbox list --json" shows each event's entry.
+	After int64
+
+	// Limit is the largest number of events to select, at most 10,000. By default an operation
+	// takes all matching events, and fails if there are more than that.
+	Limit int
+
+	// Tenant, Key and EventType select by the values that the event was written with. Key is the partition key.
+	Tenant, Key, EventType string
 }
 
 // Validate returns an error that lists every invalid field.
-func (e Edit) Validate() error {
-	var errs []error
-	if e.Topic == "" && len(e.Metadata) == 0 {
-		errs = append(errs, errors.New("neither Topic nor Metadata is given"))
-	}
-	if e.Topic != "" {
-		errs = append(errs, naming.ValidateTopic(e.Topic))
-	}
-	for _, key := range slices.Sorted(maps.Keys(e.Metadata)) {
-		value := e.Metadata[key]
-		switch {
-		case slices.Contains(identity, key):
-			errs = append(errs, fmt.Errorf("Metadata[%q] identifies the event and cannot be edited", key))
-		case key == "" || !postgres.IsText(key) || value != nil && !postgres.IsText(*value):
-			errs = append(errs, fmt.Errorf("Metadata[%q] is empty, or has a NUL byte or invalid UTF-8", key))
-		}
-	}
-	return errors.Join(errs...)
+func (f ParkedFilter) Validate() error { return outboxdb.Filter(f).Validate() }
+
+// Change describes what an operation did to one event. In a dry run it describes what the operation would do.
+type Change struct {
+	EventID string
+
+	// State is the event's state after the operation.
+	State string
+
+	// Differences lists the changed fields. It is empty if the event had these values already.
+	Differences []Difference
+
+	// Err says why nothing was done to this event: ErrNotFound, ErrNotParked, or that its State does not allow the change.
+	Err error
 }
 
-// Edit changes the topic or the metadata that parked events are sent with. It works in every state except discarded, and requires
-// Operation.Reason.
-func (o *Operator) Edit(ctx context.Context, edit Edit, op Operation) ([]Change, error) {
-	err := edit.Validate()
-	if op.Reason == "" {
-		err = errors.Join(err, errors.New("Reason is missing"))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("outbox: edit: %w", err)
-	}
-	return o.operate(ctx, "edit", op, func(t *operatorTarget) error { return t.edit(edit) })
-}
-
-func (t *operatorTarget) edit(edit Edit) error {
-	if t.before.State == engine.StateDiscarded {
-		return fmt.Errorf("%w: it is discarded, which is final", ErrWrongState)
-	}
-	if edit.Topic != "" {
-		t.after.TopicOverride = edit.Topic
-		if edit.Topic == t.before.Topic {
-			t.after.TopicOverride = ""
-		}
-	}
-	if t.after.MetadataOverride == nil {
-		t.after.MetadataOverride = map[string]*string{}
-	}
-	maps.Copy(t.after.MetadataOverride, edit.Metadata)
-	retry := t.before.State == engine.StateRetrying || t.before.State == engine.StateQuarantined
-	if edit.Retry != nil {
-		retry = *edit.Retry
-	}
-	if retry {
-		return t.retry()
-	}
-	return nil
-}
-
-// Retry makes parked events due at once and resets their attempts. It works on retrying, quarantined and scheduled events. An
-// event keeps its place in the order of its key, so later events of the key still wait for it.
+// Difference has the values of one field before and after a change. A nil value means that the field is absent.
 //
-// A scheduled event has not failed, so Retry sends it early only if you name it or filter by the state "scheduled".
-func (o *Operator) Retry(ctx context.Context, op Operation) ([]Change, error) {
-	meant := op.EventIDs != nil || op.Matching.State == engine.StateScheduled
-	return o.operate(ctx, "retry", op, func(t *operatorTarget) error {
-		if t.before.State == engine.StateScheduled && !meant {
-			return fmt.Errorf("%w: it is scheduled: to send it early, give its id or select the state scheduled", ErrWrongState)
-		}
-		return t.retry()
-	})
-}
-
-func (t *operatorTarget) retry() error {
-	switch t.before.State {
-	case engine.StateBlocked:
-		return fmt.Errorf("%w: it is blocked: %s", ErrWrongState, t.before.Obstacle())
-	case engine.StateDiscarded:
-		return fmt.Errorf("%w: it is discarded, which is final", ErrWrongState)
-	}
-	t.after.State, t.after.Attempts, t.dueNow = engine.StateRetrying, 0, true
-	return nil
-}
-
-// Skip lets the later events of a key pass the event that blocks them. They are sent in order, and the skipped event stays parked
-// as quarantined. A later Retry sends it out of order. Skip works on retrying and quarantined events that block their key.
-func (o *Operator) Skip(ctx context.Context, op Operation) ([]Change, error) {
-	return o.operate(ctx, "skip", op, func(t *operatorTarget) error {
-		switch {
-		case t.before.State == engine.StateBlocked:
-			return fmt.Errorf("%w: it is blocked, so others do not wait for it: %s", ErrWrongState, t.before.Obstacle())
-		case !t.before.Blocks:
-			return fmt.Errorf("%w: it is %s and nothing waits for it: there is nothing to skip", ErrWrongState, t.before.State)
-		}
-		t.after.State, t.after.Blocks, t.after.DueAt = engine.StateQuarantined, false, nil
-		return nil
-	})
-}
-
-// Assign records who repairs the parked events. It works in every state. An empty owner removes the assignment.
-func (o *Operator) Assign(ctx context.Context, owner string, op Operation) ([]Change, error) {
-	if !postgres.IsText(owner) || len(owner) > maxColumnLength {
-		return nil, fmt.Errorf("outbox: assign: %w", errors.New("the owner is too long, or has a NUL byte or invalid UTF-8"))
-	}
-	return o.operate(ctx, "assign", op, func(t *operatorTarget) error {
-		t.after.Owner = owner
-		return nil
-	})
+// The fields are state, blocks, due_at, attempts, owner, topic and metadata.KEY. Topic and metadata show the values that are
+// sent. A due_at of "now" means the moment of the change.
+type Difference struct {
+	Field  string  `json:"field"`
+	Before *string `json:"before"`
+	After  *string `json:"after"`
 }

@@ -9,13 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
 
-func newOperator(t *testing.T, db *sql.DB, actor string) *outbox.Operator {
+func newOperator(t *testing.T, db *sql.DB, actor string) *outboxdb.Operator {
 	t.Helper()
-	o, err := outbox.NewOperator(db, outbox.OperatorConfig{Actor: actor})
+	o, err := outboxdb.NewOperator(db, outboxdb.OperatorConfig{Actor: actor})
 	require.NoError(t, err)
 	return o
 }
@@ -83,9 +84,9 @@ func everything(t *testing.T, db *sql.DB) string {
 }
 
 // oneChange is the only change of an operation on one event.
-func oneChange(t *testing.T) func([]outbox.Change, error) outbox.Change {
+func oneChange(t *testing.T) func([]outboxdb.Change, error) outboxdb.Change {
 	t.Helper()
-	return func(changes []outbox.Change, err error) outbox.Change {
+	return func(changes []outboxdb.Change, err error) outboxdb.Change {
 		t.Helper()
 		require.NoError(t, err)
 		require.Len(t, changes, 1)
@@ -93,4 +94,6 @@ func oneChange(t *testing.T) func([]outbox.Change, error) outbox.Change {
 	}
 }
 
-func events(ids ...string) outbox.Operation { return outbox.Operation{EventIDs: ids, Reason: "mended"} }
+func events(ids ...string) outboxdb.Operation {
+	return outboxdb.Operation{EventIDs: ids, Reason: "mended"}
+}

@@ -26,10 +26,10 @@ func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
 	park(t, db, "b1", "retrying", true)
 	park(t, db, "c1", "quarantined", true)
 	three, two := 3, 2
-	all := outbox.Operation{Reason: "mended", Expect: &two}
+	all := outboxdb.Operation{Reason: "mended", Expect: &two}
 	before := everything(t, db)
 	_, err := o.Retry(t.Context(), all)
-	require.ErrorIs(t, err, outbox.ErrUnexpectedCount)
+	require.ErrorIs(t, err, outboxdb.ErrUnexpectedCount)
 	require.ErrorContains(t, err, "3 would change, not 2")
 	require.Equal(t, before, everything(t, db))
 
@@ -37,15 +37,15 @@ func TestOperatorByFilterChangesWhatFitsAndNoOtherNumber(t *testing.T) {
 	changes, err := o.Retry(t.Context(), all)
 	require.NoError(t, err)
 	require.Len(t, changes, 4)
-	require.ErrorIs(t, changes[1].Err, outbox.ErrWrongState)
+	require.ErrorIs(t, changes[1].Err, outboxdb.ErrWrongState)
 	require.Equal(t, 3, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_parked where state = 'retrying' and attempts = 0"))
 
-	limited := outbox.Operation{Matching: outbox.ParkedFilter{Limit: 1, State: "retrying"}}
+	limited := outboxdb.Operation{Matching: outboxdb.Filter{Limit: 1, State: "retrying"}}
 	changes, err = o.Skip(t.Context(), limited)
 	require.NoError(t, err)
 	require.Len(t, changes, 1)
 	require.Equal(t, "a1", changes[0].EventID)
-	changes, err = o.Retry(t.Context(), outbox.Operation{EventIDs: []string{}})
+	changes, err = o.Retry(t.Context(), outboxdb.Operation{EventIDs: []string{}})
 	require.NoError(t, err)
 	require.Empty(t, changes, "no events are not all events")
 }
@@ -62,7 +62,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		park(t, db, "b1", "retrying", true)
 		park(t, db, "m1", "scheduled", false)
 		testkit.Exec(t, db, "update millrace.outbox_parked set owner = 'bob', error_class = 'permanent', created_at = created_at - interval '1 hour' where event_id = 'b1'")
-		list := func(filter outbox.ParkedFilter) (ids []string) {
+		list := func(filter outboxdb.Filter) (ids []string) {
 			page, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
 			require.NoError(t, err)
 			for _, p := range page {
@@ -70,21 +70,21 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 			}
 			return ids
 		}
-		require.Equal(t, []string{"a1", "a2", "a3", "b1", "m1"}, list(outbox.ParkedFilter{}))
-		require.Equal(t, []string{"a2", "a3"}, list(outbox.ParkedFilter{State: "blocked"}))
-		require.Equal(t, []string{"m1"}, list(outbox.ParkedFilter{Topic: "mails"}))
-		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{AggregateType: "order", AggregateID: "b"}))
-		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{Owner: "bob"}))
-		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{ErrorClass: "permanent"}))
-		require.Equal(t, []string{"b1"}, list(outbox.ParkedFilter{OlderThan: time.Minute}))
+		require.Equal(t, []string{"a1", "a2", "a3", "b1", "m1"}, list(outboxdb.Filter{}))
+		require.Equal(t, []string{"a2", "a3"}, list(outboxdb.Filter{State: "blocked"}))
+		require.Equal(t, []string{"m1"}, list(outboxdb.Filter{Topic: "mails"}))
+		require.Equal(t, []string{"b1"}, list(outboxdb.Filter{AggregateType: "order", AggregateID: "b"}))
+		require.Equal(t, []string{"b1"}, list(outboxdb.Filter{Owner: "bob"}))
+		require.Equal(t, []string{"b1"}, list(outboxdb.Filter{ErrorClass: "permanent"}))
+		require.Equal(t, []string{"b1"}, list(outboxdb.Filter{OlderThan: time.Minute}))
 		page, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter{Limit: 2})
 		require.NoError(t, err)
 		require.Equal(t, "a1", page[0].EventID)
 		require.EqualValues(t, 2, page[0].Followers)
 		require.Equal(t, "a1", page[1].WaitsFor)
 		require.Zero(t, page[1].Followers)
-		require.Equal(t, []string{"a3", "b1"}, list(outbox.ParkedFilter{Limit: 2, After: page[1].Entry}))
-		for _, filter := range []outbox.ParkedFilter{{State: "sent"}, {Limit: -1}, {Limit: outboxdb.MaxParked + 1}, {AggregateID: "a"}, {Topic: "\x00"}, {OlderThan: -1}} {
+		require.Equal(t, []string{"a3", "b1"}, list(outboxdb.Filter{Limit: 2, After: page[1].Entry}))
+		for _, filter := range []outboxdb.Filter{{State: "sent"}, {Limit: -1}, {Limit: outboxdb.MaxParked + 1}, {AggregateID: "a"}, {Topic: "\x00"}, {OlderThan: -1}} {
 			_, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
 			require.Error(t, err)
 		}
@@ -128,7 +128,7 @@ func TestOperatorShowsOneEventInEveryState(t *testing.T) {
 		require.Equal(t, "claimed", d.State)
 		for _, id := range []string{"unknown", "nul\x00", ""} {
 			_, err = outboxdb.NewReader(db, "").Show(t.Context(), id, false)
-			require.ErrorIs(t, err, outbox.ErrNotFound)
+			require.ErrorIs(t, err, outboxdb.ErrNotFound)
 		}
 	})
 }
@@ -193,7 +193,7 @@ func TestOperatorStatsMissNoEventAndCountNoneTwice(t *testing.T) {
 		require.Equal(t, [8]int64{3, 2, 2, 1, 1, 1, 2, 1}, totals())
 
 		testkit.Exec(t, db, `update millrace.outbox_parked set created_at = created_at - interval '1 hour' where state = 'blocked'`)
-		require.NoError(t, o.Pause(t.Context(), outbox.Pause{Topic: "orders", Reason: "why"}, false))
+		require.NoError(t, o.Pause(t.Context(), outboxdb.Pause{Topic: "orders", Reason: "why"}, false))
 		x, err := o.Stats(t.Context())
 		require.NoError(t, err)
 		require.InDelta(t, time.Hour, x.Oldest["blocked"], float64(time.Minute))

@@ -2,22 +2,25 @@ package outbox
 
 import (
 	"context"
-	"database/sql"
-	_ "embed"
-	"fmt"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
-	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
-var (
-	//go:embed sql/operator_totals.sql
-	operatorTotalsSQL string
-	//go:embed sql/operator_held.sql
-	operatorHeldSQL string
-)
+// Stats counts the events in each state, exactly and at one moment. It examines every waiting event and counts all receipts, so
+// do not call it every second.
+func (o *Operator) Stats(ctx context.Context) (Totals, error) {
+	t, err := o.operator.Stats(ctx)
+	if err != nil {
+		return Totals{}, err
+	}
+	return Totals{
+		Pending: t.Pending, Claimed: t.Claimed, Retrying: t.Retrying, Blocked: t.Blocked, Quarantined: t.Quarantined,
+		Scheduled: t.Scheduled, Discarded: t.Discarded, Sent: t.Sent, OldestPending: t.OldestPending, Oldest: t.Oldest,
+		Paused: convert(t.Paused, func(p outboxdb.Pause) Pause { return Pause(p) }),
+		Held:   convert(t.Held, func(h outboxdb.HeldTopic) HeldTopic { return HeldTopic(h) }),
+	}, nil
+}
 
 // Totals has the number of events in each state.
 type Totals struct {
@@ -34,78 +37,6 @@ type Totals struct {
 
 	Paused []Pause
 	Held   []HeldTopic
-}
-
-// Stats counts the events in each state, exactly and at one moment. It examines every waiting event and counts all receipts, so
-// do not call it every second. In a large outbox, prefer Unsent.
-func (o *Operator) Stats(ctx context.Context) (Totals, error) { return o.stats(ctx, true) }
-
-// Unsent is Stats without the count of sent events, so its cost does not grow with the history. Totals.Sent is 0.
-func (o *Operator) Unsent(ctx context.Context) (Totals, error) { return o.stats(ctx, false) }
-
-func (o *Operator) stats(ctx context.Context, sent bool) (Totals, error) {
-	if err := missingRows(ctx, o.db, o.config.Schema); err != nil { // events are counted by shard
-		return Totals{}, fmt.Errorf("outbox: stats: %w", err)
-	}
-	var t Totals
-	err := o.uncompiled(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
-		t, err = o.totals(ctx, tx, sent)
-		return err
-	})
-	if err != nil {
-		return Totals{}, fmt.Errorf("outbox: stats: %w", err)
-	}
-	return t, nil
-}
-
-func (o *Operator) totals(ctx context.Context, db postgres.Querier, sent bool) (Totals, error) {
-	t := Totals{Oldest: map[string]time.Duration{}}
-	counts := map[string]*int64{
-		"pending": &t.Pending, "claimed": &t.Claimed, engine.StateRetrying: &t.Retrying, engine.StateBlocked: &t.Blocked,
-		engine.StateQuarantined: &t.Quarantined, engine.StateScheduled: &t.Scheduled, engine.StateDiscarded: &t.Discarded, "sent": &t.Sent,
-	}
-	err := postgres.Each(ctx, db, o.sql(operatorTotalsSQL), []any{sent}, func(scan postgres.Scan) error {
-		var (
-			state string
-			n     int64
-			age   sql.NullInt64
-		)
-		if err := scan(&state, &n, &age); err != nil {
-			return err
-		}
-		*counts[state] = n
-		if age.Valid {
-			t.Oldest[state] = time.Duration(age.Int64) * time.Millisecond
-		}
-		return nil
-	})
-	if err != nil {
-		return Totals{}, outboxdb.Explain(err)
-	}
-	t.OldestPending = max(t.Oldest["pending"], t.Oldest["claimed"])
-	if t.Paused, err = outboxdb.Rows(ctx, db, o.sql(operatorPausesSQL), scanPause); err != nil {
-		return Totals{}, err
-	}
-	t.Held, err = outboxdb.Rows(ctx, db, o.sql(operatorHeldSQL), scanHeldTopic)
-	return t, err
-}
-
-// Paused lists the paused topics and aggregates.
-func (o *Operator) Paused(ctx context.Context) ([]Pause, error) {
-	paused, err := outboxdb.Rows(ctx, o.db, o.sql(operatorPausesSQL), scanPause)
-	if err != nil {
-		return nil, fmt.Errorf("outbox: paused: %w", err)
-	}
-	return paused, nil
-}
-
-// Held lists the topics that are held, or catching up, in any shard.
-func (o *Operator) Held(ctx context.Context) ([]HeldTopic, error) {
-	held, err := outboxdb.Rows(ctx, o.db, o.sql(operatorHeldSQL), scanHeldTopic)
-	if err != nil {
-		return nil, fmt.Errorf("outbox: held: %w", err)
-	}
-	return held, nil
 }
 
 // HeldTopic is a topic that relays hold back while they continue with the other topics.
@@ -125,9 +56,14 @@ type HeldTopic struct {
 	Shards    int       `json:"shards"` // number of shards affected
 }
 
-// scanHeldTopic reads a row of operator_held.sql.
-func scanHeldTopic(scan postgres.Scan) (h HeldTopic, err error) {
-	err = scan(&h.Topic, &h.Reason, &h.Held, &h.Since, &h.Failures, &h.LastError, &h.Shards)
-	h.Since = h.Since.UTC()
-	return h, err
+// convert returns nil only for nil, so that an empty list stays [] in JSON.
+func convert[From, To any](list []From, one func(From) To) []To {
+	if list == nil {
+		return nil
+	}
+	converted := make([]To, len(list))
+	for n, element := range list {
+		converted[n] = one(element)
+	}
+	return converted
 }

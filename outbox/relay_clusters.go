@@ -2,16 +2,13 @@ package outbox
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -78,24 +75,4 @@ func (s *session) watchCluster(ctx context.Context, kafka *transport.Kafka) {
 			s.sub.logger.Debug("The relay's cluster was not checked", watermill.LogFields{"error": err.Error()})
 		}
 	}
-}
-
-// ConfirmCluster moves the outbox to the Kafka cluster with this id, which a refused relay names in its log. An outbox belongs to the
-// cluster of its first relay, and relays of other clusters send nothing.
-//
-// Within a third of their lease, the relays of the earlier cluster stop, and those of this one start. Sent events are not sent again.
-//
-// It returns ErrConfirmed if the outbox has this cluster already. A dry run only checks whether the call would succeed.
-func (o *Operator) ConfirmCluster(ctx context.Context, id, reason string, dryRun bool) error {
-	if id == "" || !postgres.IsText(id) {
-		return fmt.Errorf("outbox: confirm: %q is no cluster's id", id)
-	}
-	return o.changeControl(ctx, "confirm", reason, dryRun, func(ctx context.Context, tx *sql.Tx) (audited, error) {
-		before, err := destination.Read(ctx, tx, o.config.Schema)
-		if err != nil {
-			return audited{}, outboxdb.Explain(err)
-		}
-		result, err := destination.StoreCluster(ctx, tx, o.config.Schema, id, true)
-		return audited{"cluster " + id, map[string]any{"cluster": id, "before": before.Cluster}}, changedOne(result, err, "cluster "+id, ErrConfirmed)
-	})
 }

@@ -9,17 +9,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-var (
-	//go:embed sql/partitions.sql
-	partitionsSQL string
-	//go:embed sql/operator_confirm.sql
-	operatorConfirmSQL string
-)
+//go:embed sql/partitions.sql
+var partitionsSQL string
 
 // ErrPartitionsChanged means that a topic's number of partitions differs from the confirmed number.
 var ErrPartitionsChanged = errors.New("the number of partitions has changed")
@@ -34,7 +29,7 @@ const checksAtOnce = 4
 // Partitions keeps the confirmed number of partitions of each topic. Use its Check as kafka.PublisherConfig.CheckPartitions.
 //
 // When a topic gets more partitions, keys move to other partitions. A consumer could then handle a key's later event before an
-// earlier one. So relays hold the topic until you call Operator.ConfirmPartitions. The first number seen for a topic counts as
+// earlier one. So relays hold the topic until you run "millrace outbox confirm". The first number seen for a topic counts as
 // confirmed.
 //
 // All relays of a database share the numbers. Partitions is safe for concurrent use.
@@ -83,29 +78,4 @@ func (p *Partitions) Check(topic string, partitions int32) error {
 			ErrPartitionsChanged, topic, partitions, confirmed, topic, partitions)
 	}
 	return nil
-}
-
-// ErrConfirmed means that this cluster or number of partitions is confirmed already, or that nothing has been sent to the topic yet.
-var ErrConfirmed = errors.New("confirmed already, or never sent to")
-
-// ConfirmPartitions lets relays send to a topic again after its number of partitions has changed: see Partitions. Call it after
-// the consumers have handled everything in the topic. Otherwise a key's next event may be handled before its previous one.
-//
-// Once you confirm, each relay stops using the old number at its next read of the outbox, even if it has not seen the change in Kafka.
-// Before that, a relay that has not seen the change keeps sending. So if the topic has traffic, pause it first, then wait for the
-// consumers, and then confirm.
-//
-// It returns ErrConfirmed if there is nothing to confirm. A dry run only checks whether the call would succeed.
-func (o *Operator) ConfirmPartitions(ctx context.Context, topic string, partitions int32, reason string, dryRun bool) error {
-	err := naming.ValidateTopic(topic)
-	if partitions < 1 {
-		err = errors.Join(err, fmt.Errorf("partitions %d is not positive", partitions))
-	}
-	if err != nil {
-		return fmt.Errorf("outbox: confirm: %w", err)
-	}
-	return o.changeControl(ctx, "confirm", reason, dryRun, func(ctx context.Context, tx *sql.Tx) (audited, error) {
-		result, err := tx.ExecContext(ctx, o.sql(operatorConfirmSQL), topic, partitions)
-		return audited{"topic " + topic, map[string]any{"topic": topic, "partitions": partitions}}, changedOne(result, err, "topic "+topic, ErrConfirmed)
-	})
 }

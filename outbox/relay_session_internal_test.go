@@ -49,7 +49,7 @@ func TestARelayWithoutAnswersStopsBeforeItsLeaseEnds(t *testing.T) {
 			k.run(t.Context())
 		}()
 		<-k.lease.Done()
-		require.ErrorIs(t, context.Cause(k.lease), ErrLeaseLost)
+		require.ErrorIs(t, context.Cause(k.lease), tables.ErrLeaseLost)
 		require.Equal(t, 27*time.Second, time.Since(entered))
 		<-ended
 	})
@@ -97,7 +97,7 @@ func TestALeaseThatHasEndedStaysEnded(t *testing.T) {
 		k.extend(time.Now())
 		<-k.lease.Done()
 		k.extend(time.Now())
-		require.ErrorIs(t, context.Cause(k.lease), ErrLeaseLost)
+		require.ErrorIs(t, context.Cause(k.lease), tables.ErrLeaseLost)
 	})
 }
 
@@ -146,7 +146,7 @@ func TestALeaseThatHasEndedIsNotRenewed(t *testing.T) {
 
 	k := newKeeper(r, false)
 	k.extend(time.Now())
-	require.ErrorIs(t, k.tick(t.Context()), ErrLeaseLost)
+	require.ErrorIs(t, k.tick(t.Context()), tables.ErrLeaseLost)
 	k.expire(nil)
 }
 

@@ -13,21 +13,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
-var (
-	//go:embed sql/sequence.sql
-	sequenceSQL string
-	//go:embed sql/carrier.sql
-	carrierSQL string
-)
-
-// ErrSequenceBehind means that the outbox's sequence would return positions that are in use. The error's text has the statement
-// that repairs it.
-var ErrSequenceBehind = errors.New("outbox: the position sequence is behind the table")
-
-// ErrCarrier means that an operation is impossible with the current carrier. The carrier is what sends the outbox's events: Millrace's
-// relays, or Debezium. While Debezium is the carrier, the database refuses a relay, a deliver_at in the future, a pause, and the
-// discard of a pending event. See package carrier.
-var ErrCarrier = outboxdb.ErrCarrier
+//go:embed sql/sequence.sql
+var sequenceSQL string
 
 var cannotStart = outage.Lines{
 	Begins: "The relay cannot start; trying again until it can",
@@ -75,7 +62,7 @@ func (s *Subscriber) checkOutbox(ctx context.Context, standBy bool) error {
 	if standBy {
 		return nil
 	}
-	return requireRelays(ctx, s.db, s.config.Schema, "no relay starts. For timers and receipts, use the role carrier, a pipeline, or StandBy")
+	return outboxdb.RequireRelays(ctx, s.db, s.config.Schema, "no relay starts. For timers and receipts, use the role carrier, a pipeline, or StandBy")
 }
 
 // checkSequence fails if the sequence was reset below the stored positions. Later events would get positions that may have
@@ -87,31 +74,12 @@ func (s *Subscriber) checkSequence(ctx context.Context) error {
 		return fmt.Errorf("outbox: check position sequence: %w", outboxdb.Explain(err))
 	}
 	if last < highest {
-		return fmt.Errorf("%w: last value %d, highest position %d; %s", ErrSequenceBehind, last, highest, postgres.RenewalStep(s.config.Schema))
+		return fmt.Errorf("%w: last value %d, highest position %d; %s", outboxdb.ErrSequenceBehind, last, highest, postgres.RenewalStep(s.config.Schema))
 	}
 	if foreign {
 		s.logger.Error("Events bear transaction ids of another cluster", errors.New(postgres.RenewalStep(s.config.Schema)), nil)
 	}
 	return nil
-}
-
-// readCarrier reports whether Debezium is the carrier. If the table is missing or may not be read, the answer is no. The triggers
-// still refuse what they must.
-func readCarrier(ctx context.Context, db postgres.Querier, schema string) (debezium bool, lastTimer int64, err error) {
-	err = postgres.QueryRow(ctx, db, postgres.Statement(carrierSQL, schema)).Scan(&debezium, &lastTimer)
-	if state := postgres.State(err); state == postgres.UndefinedTable || state == postgres.InsufficientPrivilege {
-		return false, 0, nil
-	}
-	return debezium, lastTimer, err
-}
-
-// requireRelays returns ErrCarrier with the consequence if Debezium is the carrier.
-func requireRelays(ctx context.Context, db postgres.Querier, schema, consequence string) error {
-	debezium, _, err := readCarrier(ctx, db, schema)
-	if debezium {
-		return fmt.Errorf("%w: Debezium carries this outbox, so %s", ErrCarrier, consequence)
-	}
-	return err
 }
 
 // standBy waits until relays are the carrier again, or until stop. Its looks take the place of the reads that find timers.
@@ -121,7 +89,7 @@ func (s *Subscriber) standBy(stop, wake <-chan struct{}) {
 	defer s.stats.standsBy.Store(false)
 	for {
 		ctx, cancel := context.WithTimeout(s.closed, s.config.Lease)
-		debezium, lastTimer, err := readCarrier(ctx, s.db, s.config.Schema)
+		debezium, lastTimer, err := outboxdb.ReadCarrier(ctx, s.db, s.config.Schema)
 		cancel()
 		if s.closed.Err() != nil {
 			return

@@ -80,14 +80,6 @@ type Histogram struct {
 	Sum    float64   // of all observations
 }
 
-// Count returns the number of observations.
-func (h Histogram) Count() (n uint64) {
-	for _, c := range h.Counts {
-		n += c
-	}
-	return n
-}
-
 // Stats returns the counts so far.
 func (s *Subscriber) Stats() Stats {
 	c := s.stats

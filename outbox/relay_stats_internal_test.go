@@ -23,7 +23,6 @@ func TestAnObservationFallsIntoTheFirstBucketThatHoldsIt(t *testing.T) {
 	writers.Wait()
 	s := h.snapshot()
 	require.Equal(t, []uint64{800, 800, 400}, s.Counts)
-	require.EqualValues(t, 2000, s.Count())
 	require.InDelta(t, 400*23.5, s.Sum, 1e-6)
 }
 

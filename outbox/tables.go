@@ -69,7 +69,7 @@ func NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID str
 // order of versions. If a transaction needs several aggregates, take them in a fixed order to avoid deadlocks.
 //
 // A writer that gets its versions elsewhere does not take this lock. If two transactions use the same version, the later one gets
-// a ConflictError.
+// ErrConflict.
 func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error) {
 	statement := nextVersionSQL
 	if t.CounterOnly {
@@ -80,9 +80,9 @@ func (t Tables) NextVersion(ctx context.Context, tx *sql.Tx, aggregateType, aggr
 		return 0, fmt.Errorf("outbox: next version: %w", err)
 	}
 	for _, v := range []string{aggregateType, aggregateID} {
-		if v == "" || len(v) > maxColumnLength || !postgres.IsText(v) {
+		if v == "" || len(v) > outboxdb.MaxColumnLength || !postgres.IsText(v) {
 			return 0, fmt.Errorf("outbox: next version: %w", event.Permanent(fmt.Errorf(
-				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, maxColumnLength)))
+				"%w: aggregate type and id are 1 to %d bytes of UTF-8 without U+0000", event.ErrInvalid, outboxdb.MaxColumnLength)))
 		}
 	}
 	version, err := txcontext.QueryNumber(ctx, tx, ErrNoTx, query, aggregateType, aggregateID)

@@ -36,38 +36,10 @@ type Conflict struct {
 	StoredID string
 }
 
-// ErrConflict matches every ConflictError with errors.Is.
-var ErrConflict = errors.New("the event is in the outbox already")
-
-// ConflictError means that the outbox already has an event with the same event_id, or with the same type, topic and aggregate
-// version. PostgreSQL has aborted the transaction, so roll it back, completely or to a savepoint. Use PublishNew if you expect
-// conflicts.
-type ConflictError struct {
-	// Constraint is the violated constraint: outbox_pkey (event_id) or outbox_aggregate_version_key.
-	Constraint string
-
-	// EventIDs are all events of the failed statement. At least one of them conflicts.
-	EventIDs []string
-
-	// Err is the driver's error.
-	Err error
-
-	taken  string // describes the conflicting aggregate version, if it is known
-	advice string
-}
-
-func (e *ConflictError) Error() string {
-	if e.taken != "" {
-		return fmt.Sprintf("another event in the outbox has %s%s: %v", e.taken, e.advice, e.Err)
-	}
-	if len(e.EventIDs) == 1 {
-		return fmt.Sprintf("%v: event_id %q%s: %v", ErrConflict, e.EventIDs[0], e.advice, e.Err)
-	}
-	return fmt.Sprintf("%v: one of %d events%s: %v", ErrConflict, len(e.EventIDs), e.advice, e.Err)
-}
-
-// Unwrap returns ErrConflict and the driver's error.
-func (e *ConflictError) Unwrap() []error { return []error{ErrConflict, e.Err} }
+// ErrConflict means that the outbox already has an event with the same event_id, or with the same type, topic and aggregate
+// version. The error also wraps the driver's error. PostgreSQL has aborted the transaction, so roll it back, completely or to a
+// savepoint. Use PublishNew if you expect conflicts.
+var ErrConflict = outboxdb.ErrConflict
 
 // writer writes events for Publisher and ContextPublisher.
 type writer struct {
@@ -348,9 +320,9 @@ func conflictError(err error, part insertion) error {
 		for i := range rows {
 			ids[i] = rows[i].EventID
 		}
-		conflict := &ConflictError{Constraint: constraint, EventIDs: ids, Err: err}
+		conflict := &outboxdb.ConflictError{Constraint: constraint, EventIDs: ids, Err: err}
 		if constraint == eventIDConstraint {
-			conflict.advice = part.idAdvice
+			conflict.Advice = part.idAdvice
 		}
 		if constraint == aggregateVersionConstraint && len(rows) == 1 {
 			row := rows[0]
@@ -358,11 +330,11 @@ func conflictError(err error, part insertion) error {
 			if row.AggregateVersion == nextVersion {
 				version = "its next version"
 			}
-			conflict.taken = fmt.Sprintf("aggregate %s/%s, %s, event_type %q and topic %q",
+			conflict.Taken = fmt.Sprintf("aggregate %s/%s, %s, event_type %q and topic %q",
 				row.AggregateType, row.AggregateID, version, row.EventType, row.Topic)
 		}
 		if constraint == aggregateVersionConstraint && slices.ContainsFunc(rows, func(row stored.Event) bool { return row.Tenant != "" }) {
-			conflict.advice = " (if two tenants can have the same aggregate id, put the tenant into the id)"
+			conflict.Advice = " (if two tenants can have the same aggregate id, put the tenant into the id)"
 		}
 		return conflict
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/stored"
 )
 
@@ -66,7 +67,7 @@ func parseLeniently(msg *message.Message, unindexed bool) event.Event {
 	e, _ := event.Parse(&message.Message{Metadata: fitting}) // each group has passed
 	e.PartitionKey, e.HasPartitionKey = event.Key(msg)
 	e.Type = cmp.Or(msg.Metadata[event.TypeKey], msg.Metadata[stored.NameKey])
-	e.Type = strings.ToValidUTF8(e.Type[:min(len(e.Type), maxColumnLength)], "")
+	e.Type = strings.ToValidUTF8(e.Type[:min(len(e.Type), outboxdb.MaxColumnLength)], "")
 	if _, own := msg.Metadata[event.DeliverAtKey]; !own {
 		e.DeliverAt, _ = delayedUntil(msg.Metadata) // a delay that does not parse is none
 	}
@@ -83,7 +84,7 @@ func pick(metadata message.Metadata, keys []string) (group message.Metadata, fit
 	}
 	group = message.Metadata{event.IDKey: metadata[event.IDKey]}
 	for _, key := range keys {
-		if group[key] = metadata[key]; len(group[key]) > maxColumnLength {
+		if group[key] = metadata[key]; len(group[key]) > outboxdb.MaxColumnLength {
 			return nil, false
 		}
 	}

@@ -141,8 +141,8 @@ func (s *Subscriber) fireDueTimers(ctx context.Context) error {
 }
 
 func checkTimerKey(key string) error {
-	if key == "" || len(key) > maxColumnLength || !postgres.IsText(key) {
-		return invalidTimer("the timer's key %q must have 1 to %d bytes of UTF-8 without U+0000", clip(key), maxColumnLength)
+	if key == "" || len(key) > outboxdb.MaxColumnLength || !postgres.IsText(key) {
+		return invalidTimer("the timer's key %q must have 1 to %d bytes of UTF-8 without U+0000", clip(key), outboxdb.MaxColumnLength)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func Independent(ctx context.Context, db Beginner, fn func(ctx context.Context, 
 
 // TxConfig is outbox.TxConfig for Join and Independent.
 type TxConfig struct {
-	// Isolation is pgx.ReadCommitted, RepeatableRead or Serializable. Join returns outbox.ErrCannotJoin for a transaction at a weaker
+	// Isolation is pgx.ReadCommitted, RepeatableRead or Serializable. Join returns an error for a transaction at a weaker
 	// level. By default, a transaction begins at the database's default, and Join accepts any level.
 	Isolation pgx.TxIsoLevel
 
@@ -82,7 +82,7 @@ func findTx(ctx context.Context, db Beginner) (target nesting.Target, tx pgx.Tx,
 	}
 	if target.Tx.Native == nil && target.Tx.Conn == nil {
 		return target, nil, fmt.Errorf("%w: %w: begin the outermost transaction with pgxtx.Join, or with outbox.JoinTx on the *sql.DB of pgxtx.OpenDB",
-			outbox.ErrCannotJoin, ErrNotPGX)
+			nesting.ErrCannotJoin, ErrNotPGX)
 	}
 	if tx, err = asPGX(target.Tx); err != nil {
 		return target, nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
@@ -107,7 +108,7 @@ func TestAJoinedCallThatBeginsAfterTheReturnFailsAlone(t *testing.T) {
 				kept = ctx
 				return s.record("kept", nil)(ctx)
 			}))
-			require.ErrorIs(t, join(kept, credit), outbox.ErrCannotJoin, name)
+			require.ErrorIs(t, join(kept, credit), nesting.ErrCannotJoin, name)
 			return nil
 		}), name)
 		s.requireRecorded("kept")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -91,7 +92,7 @@ func TestAConsumerThatIsPausedFromItsStartKeepsItsEvents(t *testing.T) {
 	i.serve(20, 20, mail, billing)
 	testkit.Exec(t, i.db, "delete from millrace.inbox_pause")
 	require.Equal(t, map[string]int64{"awaiting": 20}, nonZero(i.reconcile().States))
-	require.EqualValues(t, 20, i.clean().Kept[retention.KeptNotConsumed])
+	require.EqualValues(t, 20, i.clean().Kept[retentionops.KeptNotConsumed])
 }
 
 func TestEventsThatExpiredBeforeAConsumerBeganDoNotWaitForIt(t *testing.T) {
@@ -123,7 +124,7 @@ func TestATopicCanBeRetiredBeforeOrAfterItsDeletion(t *testing.T) {
 			i.serve(20, 20, testkit.Group(t))
 			i.reconcile()
 			retire := func() {
-				_, err := i.cleaner().ForgetTopic(t.Context(), i.topic, retention.ForgetTopicConfig{}, ann)
+				_, err := retentionops.Operator{DB: i.db}.ForgetTopic(t.Context(), i.topic, retentionops.ForgetTopicConfig{}, ann)
 				require.NoError(t, err)
 			}
 			if when == "before" {

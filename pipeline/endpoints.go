@@ -72,7 +72,7 @@ func (p *Pipeline) register(registry *prometheus.Registry) error {
 // sharedCollectors returns the collectors of relay and upkeep, if this process runs them. The caller holds mu.
 func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if p.config.Upkeep.Mode == UpkeepOn {
-		all = append(all, metrics.NewRetentionCollector(p.RetentionStats), ledgermetrics.NewCollector(p.ReconciliationStats, nil))
+		all = append(all, metrics.NewRetentionCollector(p.retentionStats), ledgermetrics.NewCollector(p.reconciliationStats, nil))
 	}
 	if p.config.ConsumeOnly {
 		return all, nil

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -116,7 +117,7 @@ func TestAMessageIsNoRepeatAfterAnotherOneWithItsUUIDAndKey(t *testing.T) {
 
 func TestARepeatWritesTheEventsThatHadNotCommitted(t *testing.T) {
 	t.Parallel()
-	s, list := newSender(t, pipeline.Config{Broker: pipeline.Postgres}), numbered(t.Context(), "a", outbox.DefaultMaxRows+1)
+	s, list := newSender(t, pipeline.Config{Broker: pipeline.Postgres}), numbered(t.Context(), "a", outboxdb.DefaultMaxRows+1)
 	s.cutFirst(1, "initially deferred")
 	require.ErrorIs(t, s.Publisher().Publish("orders", list...), outbox.ErrOutcomeUnknown)
 	s.publish("orders", list...)

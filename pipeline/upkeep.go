@@ -123,16 +123,16 @@ func (c Config) validateUpkeep() error {
 	return errors.Join(errs...)
 }
 
-// RetentionStats returns the counters of upkeep's cleaner, for metrics.NewRetentionCollector. Without upkeep they are all zero.
-func (p *Pipeline) RetentionStats() retention.Stats {
+// retentionStats returns the counters of upkeep's cleaner. Without upkeep they are all zero.
+func (p *Pipeline) retentionStats() retention.Stats {
 	if p.upkeep.cleaner == nil {
 		return retention.Stats{}
 	}
 	return p.upkeep.cleaner.Stats()
 }
 
-// ReconciliationStats returns the results of upkeep's reconciliations. Without upkeep they are all zero.
-func (p *Pipeline) ReconciliationStats() ledger.ScheduleStats {
+// reconciliationStats returns the results of upkeep's reconciliations. Without upkeep they are all zero.
+func (p *Pipeline) reconciliationStats() ledger.ScheduleStats {
 	if p.upkeep.schedule == nil {
 		return ledger.ScheduleStats{}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -27,7 +28,7 @@ func TestEachTableHasAnAgeOfItsOwn(t *testing.T) {
 	require.EqualValues(t, 18, r.count("select count(*) from millrace.audit"))
 	kept := retention.Config{Audit: retention.Forever, InboxDuplicates: retention.Forever}
 	require.Zero(t, r.clean(kept).Rows())
-	planned, err := r.cleaner(retention.Config{Audit: 30 * day, BatchSize: 4}).Plan(t.Context())
+	planned, err := r.cleaner(retention.Config{Audit: 30 * day, BatchSize: 4}).PlanAsOf(t.Context(), time.Time{})
 	require.NoError(t, err)
 	require.EqualValues(t, 16, planned.Deleted["audit"])
 	require.EqualValues(t, 18, r.count("select count(*) from millrace.audit"))
@@ -57,7 +58,7 @@ func TestAnExternalEffectStaysWhileItsEventMayBeHandledAgain(t *testing.T) {
 	result := r.clean(retention.Config{BatchSize: 1})
 	require.EqualValues(t, 1, result.Deleted["external_effect"])
 	require.EqualValues(t, 3, r.count("select count(*) from millrace.external_effect where event_id <> 'finished'"))
-	require.EqualValues(t, 2+1, result.Kept[retention.KeptNotFinal], "and the dead letter")
+	require.EqualValues(t, 2+1, result.Kept[retentionops.KeptNotFinal], "and the dead letter")
 }
 
 func TestTheProofAndWhatIsOpenStay(t *testing.T) {

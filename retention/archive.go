@@ -3,29 +3,22 @@ package retention
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/archive"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
-
-//go:embed sql/archive_forget.sql
-var archiveForgetSQL string
 
 // erasedSQL finds the erased events among some, and makes erasures wait until this transaction has ended.
 const erasedSQL = `select {{schema}}.erased($1::text[])`
@@ -38,7 +31,7 @@ func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (nam
 		ids[n] = e.EventID
 	}
 	const limit = 6 * postgres.SettleTimeout
-	err = postgres.Tx{Idle: limit, Lock: limit, Statement: limit, Durable: true, Planning: rowByRow}.Run(ctx, p.db, func(tx *sql.Tx) error {
+	err = postgres.Tx{Idle: limit, Lock: limit, Statement: limit, Durable: true, Planning: retentionops.RowByRow}.Run(ctx, p.db, func(tx *sql.Tx) error {
 		erased, err := erasedAmong(ctx, tx, p.config.Schema, ids)
 		if err != nil {
 			return err
@@ -110,47 +103,6 @@ func writeArchive(dir string, events []Event, lines [][]byte) (string, error) {
 		return "", err
 	}
 	return m.File, archive.Write(filepath.Join(dir, base+archive.ManifestSuffix), append(manifest, '\n'))
-}
-
-// ErrArchive means that an archive is damaged or incomplete.
-var ErrArchive = archive.ErrDamaged
-
-// ErrArchiveExists means that a directory still has files of an archive.
-var ErrArchiveExists = errors.New("the archive still exists")
-
-// ForgetArchive records that an archive is gone, so that erasures no longer search or name its directory. Until then, the database
-// remembers every Config.Archive that a cleaner has run with, even after ForgetCleaner. ForgetArchive writes an audit entry. A
-// cleaner that still has the directory records it again at its next pass. A dry run only checks.
-//
-// It returns ErrArchiveExists if this machine has archived events in dir. For an unknown directory, the error matches
-// inbox.ErrNotFound.
-func (c *Cleaner) ForgetArchive(ctx context.Context, dir string, by inbox.By, dryRun bool) error {
-	if err := c.forgetArchive(ctx, dir, by, dryRun); err != nil {
-		return fmt.Errorf("retention: forget: %w", err)
-	}
-	return nil
-}
-
-func (c *Cleaner) forgetArchive(ctx context.Context, dir string, by inbox.By, dryRun bool) error {
-	dir, err := filepath.Abs(dir)
-	if err := errors.Join(err, by.Validate()); err != nil {
-		return err
-	}
-	files, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if slices.ContainsFunc(files, func(file fs.DirEntry) bool { return strings.HasSuffix(file.Name(), archive.Suffix) }) {
-		return fmt.Errorf("%w: erasures would miss the events in %s. It may have their only copy: if nobody needs them, delete the files first", ErrArchiveExists, dir)
-	}
-	var known pq.StringArray
-	if err := postgres.QueryRow(ctx, c.db, c.query(archiveForgetSQL), dir, by.Actor, by.Reason, dryRun).Scan(&known); err != nil {
-		return err
-	}
-	if !slices.Contains(known, dir) {
-		return sentinel.New(sentinel.NotFound, fmt.Sprintf("no archive is recorded as %q: the recorded ones are %q", dir, []string(known)))
-	}
-	return nil
 }
 
 // Event is an event that is about to be deleted.

@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -24,8 +22,6 @@ var (
 	cleanerRecordSQL string
 	//go:embed sql/cleaners.sql
 	cleanersSQL string
-	//go:embed sql/cleaner_forget.sql
-	cleanerForgetSQL string
 )
 
 // policy is the part of a Config that decides which rows stay, as retention_cleaner stores it. Ages are in milliseconds.
@@ -117,22 +113,4 @@ func (c *Cleaner) cleaners(ctx context.Context) (all []recorded, err error) {
 		return nil, fmt.Errorf("cleaners: %w", err)
 	}
 	return all, nil
-}
-
-// ForgetCleaner deletes the recorded settings of a retired cleaner, so that other cleaners no longer yield to it. Their
-// messages have its name. It writes an audit entry. A cleaner that still runs is recorded again at its next pass. A dry run only looks
-// the name up. For an unknown name, the error matches inbox.ErrNotFound.
-func (c *Cleaner) ForgetCleaner(ctx context.Context, name string, by inbox.By, dryRun bool) error {
-	var known bool
-	err := by.Validate()
-	if err == nil {
-		err = postgres.QueryRow(ctx, c.db, c.query(cleanerForgetSQL), name, by.Actor, by.Reason, dryRun).Scan(&known)
-	}
-	if err == nil && !known {
-		err = sentinel.New(sentinel.NotFound, fmt.Sprintf("no cleaner is recorded as %q: take the name from the service's log", name))
-	}
-	if err != nil {
-		return fmt.Errorf("retention: forget: %w", err)
-	}
-	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 // Forever is the age of rows that are never deleted, and the retention of a topic that never deletes records.
@@ -21,9 +22,6 @@ const day = 24 * time.Hour
 
 // defaultSpan is large enough that planning a statement costs little, and is deleted in about a tenth of a second.
 const defaultSpan = 8 * bucket
-
-// DefaultOutbox is the default of Config.Outbox.
-const DefaultOutbox = 14 * day
 
 // Config says how old rows have to be before they may be deleted, and how hard a Cleaner works. The zero value is ready to use.
 // Each age may be Forever.
@@ -66,8 +64,8 @@ type Config struct {
 
 	// Yield makes a pass delete nothing and return an error while another cleaner may keep more than this one. That is a cleaner
 	// with a longer age, another archive, or a hook or check that this one lacks. It is also a cleaner of a release that did not
-	// record its settings. A cleaner counts for 35 days after its last pass, or until ForgetCleaner. A pass also deletes nothing if
-	// the role may delete only from some of the tables. The upkeep of router and pipeline always yields.
+	// record its settings. A cleaner counts for 35 days after its last pass, or until "millrace retention forget-cleaner".
+	// A pass also deletes nothing if the role may delete only from some of the tables. The upkeep of router and pipeline always yields.
 	//
 	// The record says only that a cleaner has a hook. Two cleaners with different Referenced hooks do not yield to each other.
 	Yield bool
@@ -111,7 +109,7 @@ type Config struct {
 	MaxLockWaits int
 
 	// Archive is a directory that receives events before they are deleted. By default nothing is archived. The database
-	// remembers the directory for erasures, until Cleaner.ForgetArchive.
+	// remembers the directory for erasures, until "millrace retention forget-archive".
 	Archive string
 	// Committed returns the committed offsets of a consumer's group: the next offset of each partition. Inbox rows stay if they are
 	// at or above that offset, or if their partition is not listed. If Committed is nil, offsets are not checked.
@@ -122,7 +120,7 @@ type Config struct {
 	// UnreadSince or Committed is nil, it is counted back from the present.
 	UnreadSince func(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error)
 	// Retained returns a topic's current retention: a duration, Forever, or 0 for unknown. Each pass calls it before deleting inbox
-	// rows. If Inbox is too short, the topic's rows stay and the pass returns ErrWindow or ErrUnlimited. If Retained is nil, only
+	// rows. If Inbox is too short, the topic's rows stay and the pass returns an error, such as ErrWindow. If Retained is nil, only
 	// TopicRetention is checked, once at the start.
 	Retained func(ctx context.Context, topic string) (time.Duration, error)
 	// Referenced is optional and is called before events are deleted. Return an error to keep them. Use it for payloads that are
@@ -138,7 +136,7 @@ func (c *Config) setDefaults() {
 	finite.Times(&c.RelayLease, &c.Interval, &c.Lease, &c.Patience, &c.Pause)
 	finite.Counts(&c.BatchSize)
 	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
-	c.Outbox = cmp.Or(c.Outbox, DefaultOutbox)
+	c.Outbox = cmp.Or(c.Outbox, retentionops.DefaultOutbox)
 	c.Inbox = cmp.Or(c.Inbox, inboxops.DefaultDedupWindow)
 	c.InboxDuplicates = cmp.Or(c.InboxDuplicates, 14*day)
 	c.Parked = cmp.Or(c.Parked, 90*day)
@@ -158,7 +156,7 @@ func (c *Config) setDefaults() {
 	c.MaxLockWaits = cmp.Or(c.MaxLockWaits, 20)
 }
 
-// Validate returns an error that names every invalid field. The error can wrap ErrWindow or ErrUnlimited.
+// Validate returns an error that names every invalid field. The error can wrap ErrWindow.
 func (c Config) Validate() error {
 	c.setDefaults()
 	errs := []error{inbox.Config{Schema: c.Schema}.Validate()}
@@ -199,12 +197,8 @@ func (c Config) Window() Window {
 	return Window{Dedup: c.Inbox, ReplayHorizon: c.ReplayHorizon, RelayLease: c.RelayLease, AcceptUnlimited: c.AcceptUnlimitedTopics}
 }
 
-var (
-	// ErrWindow means that a record could return after its inbox row is deleted, and take effect twice.
-	ErrWindow = errors.New("the dedup window is shorter than what can be replayed")
-	// ErrUnlimited means that a topic keeps its records forever and Config.AcceptUnlimitedTopics is not set.
-	ErrUnlimited = errors.New("the topic keeps its records for ever")
-)
+// ErrWindow means that a record could return after its inbox row is deleted, and take effect twice.
+var ErrWindow = errors.New("the dedup window is shorter than what can be replayed")
 
 // Window says how long the inbox recognises duplicates, and how long after a topic's retention they may still arrive.
 type Window struct {
@@ -216,7 +210,7 @@ type Window struct {
 }
 
 // Check returns nil if the window covers a topic's retention, or if the retention is 0 (unknown). Otherwise it returns ErrWindow
-// with both durations, or ErrUnlimited for Forever.
+// with both durations, or another error for Forever.
 func (w Window) Check(topicRetention time.Duration) error {
 	switch {
 	case topicRetention == 0 || w.Dedup == Forever:
@@ -226,7 +220,7 @@ func (w Window) Check(topicRetention time.Duration) error {
 			return nil
 		}
 		return fmt.Errorf("%w, but inbox rows are deleted after %s, so a consumer that reads the topic again repeats older effects; "+
-			"set the topic's retention.ms, keep inbox rows forever, or accept the risk (retention.accept_unlimited_topics)", ErrUnlimited, shown(w.Dedup))
+			"set the topic's retention.ms, keep inbox rows forever, or accept the risk (retention.accept_unlimited_topics)", retentionops.ErrUnlimited, shown(w.Dedup))
 	}
 	replayed := topicRetention
 	for _, later := range []time.Duration{w.ReplayHorizon, w.RelayLease} {

@@ -5,9 +5,11 @@ package retention_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -68,7 +70,7 @@ func TestWhichEventsWaitForAConsumerWithoutRows(t *testing.T) {
 			c.history(r)
 			r.reconciled()
 			result := r.clean(retention.Config{})
-			require.Equal(t, c.waiting, result.Kept[retention.KeptNotConsumed])
+			require.Equal(t, c.waiting, result.Kept[retentionops.KeptNotConsumed])
 			require.Equal(t, 10-c.waiting, result.Deleted["outbox"])
 		})
 	}
@@ -87,7 +89,7 @@ func TestAForgottenConsumerReturnsWhenAProcessStartsWithIt(t *testing.T) {
 	r.exec("update millrace.inbox_subscription set new_at = null")
 	r.sent("after-%")
 	r.reconciled()
-	plan, err := r.cleaner(retention.Config{}).Plan(t.Context())
+	plan, err := r.cleaner(retention.Config{}).PlanAsOf(t.Context(), time.Time{})
 	require.NoError(t, err)
 	require.EqualValues(t, 7, plan.Deleted["outbox"])
 
@@ -108,10 +110,10 @@ func TestARetiredTopicReleasesOnlyTheEventsThatWereSentBefore(t *testing.T) {
 	noOffsets := func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{}, nil } // Kafka has deleted them
 	config := retention.Config{BatchSize: 4, Committed: noOffsets}
 
-	counted, err := r.cleaner(config).ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retention.ErrTopicInUse)
-	require.Equal(t, retention.ForgottenTopic{Events: 10, Unsent: 2, Unconsumed: 3}, counted)
-	_, err = r.cleaner(config).ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
+	counted, err := retentionops.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
+	require.Equal(t, retentionops.ForgottenTopic{Events: 10, Unsent: 2, Unconsumed: 3}, counted)
+	_, err = retentionops.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	require.EqualValues(t, 8, r.clean(config).Deleted["outbox"])
 	require.EqualValues(t, 5, r.clean(config).Deleted["inbox"])
@@ -119,5 +121,5 @@ func TestARetiredTopicReleasesOnlyTheEventsThatWereSentBefore(t *testing.T) {
 	r.sent("unsent-%")
 	r.exec("update millrace.outbox_receipt_batch set sent_at = clock_timestamp()")
 	r.reconciled()
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotConsumed])
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotConsumed])
 }

@@ -31,7 +31,7 @@ func TestLogRowsFollowTheirEvents(t *testing.T) {
 	require.EqualValues(t, 9, limited.clean(config).Deleted["outbox"])
 	r.written("reused", 1, 0)
 
-	planned, err := limited.cleaner(config).Plan(t.Context())
+	planned, err := limited.cleaner(config).PlanAsOf(t.Context(), time.Time{})
 	require.NoError(t, err)
 	require.EqualValues(t, 3, planned.Deleted["outbox_log"])
 	require.Equal(t, planned.Deleted, limited.clean(config).Deleted)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -24,7 +25,7 @@ func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
 	config := retention.Config{Outbox: retention.Forever}
 	result := r.clean(config)
 	require.EqualValues(testkit.Promise(t), 2, result.Deleted["inbox"])
-	require.EqualValues(t, 4, result.Kept[retention.KeptNotCommitted])
+	require.EqualValues(t, 4, result.Kept[retentionops.KeptNotCommitted])
 
 	purged, err := r.cleaner(config).PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: time.Hour, Override: true}, operator)
 	require.NoError(t, err)
@@ -55,7 +56,7 @@ func TestRetentionDoesNotOvertakeANewCursor(t *testing.T) {
 	require.Zero(testkit.Promise(t), result.Rows(), "while a cursor is being created")
 
 	r.cursor("mails", 0)
-	require.EqualValues(testkit.Promise(t), 2, r.clean(retention.Config{}).Kept[retention.KeptNotConsumed])
+	require.EqualValues(testkit.Promise(t), 2, r.clean(retention.Config{}).Kept[retentionops.KeptNotConsumed])
 }
 
 func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
@@ -72,7 +73,7 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 		t.Helper()
 		r.reconciled()
 		result := limited.clean(retention.Config{})
-		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retention.KeptPoisoned]})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionops.KeptPoisoned]})
 	}
 	pass(2, 6) // without a consumer, only the records of dead letters go
 
@@ -89,10 +90,10 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 	r.sent("kafka-%")
 	pass(1, 4)
 
-	cleaner := limited.cleaner(retention.Config{})
-	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retention.ErrTopicInUse)
-	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
+	topics := retentionops.Operator{DB: limited.db}
+	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
+	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	pass(4, 0)
 }
@@ -104,7 +105,7 @@ func TestEventsOfTheLogStayWhileTheirTopicHasNoConsumer(t *testing.T) {
 		t.Helper()
 		r.reconciled()
 		result := r.withRole().clean(retention.Config{})
-		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retention.KeptUnread]})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionops.KeptUnread]})
 	}
 	r := newLogRig(t)
 	r.logged("a", 30*day)
@@ -129,10 +130,10 @@ func TestEventsOfTheLogStayWhileTheirTopicHasNoConsumer(t *testing.T) {
 
 	listened := newLogRig(t)
 	listened.logged("a", 30*day)
-	cleaner := listened.cleaner(retention.Config{})
-	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retention.ErrTopicInUse)
-	_, err = cleaner.ForgetTopic(t.Context(), "orders", retention.ForgetTopicConfig{Override: true}, operator)
+	topics := retentionops.Operator{DB: listened.db}
+	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
+	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	listened.exec("update millrace.retention_topic set retired_at = now() - interval '25 days'")
 	listened.logged("later", 20*day)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 var (
@@ -264,7 +265,7 @@ func (p *pass) cleanTable(ctx context.Context, table, statement string, before t
 			return fmt.Errorf("%s: %w", table, err)
 		}
 		p.result.Deleted[table] += rows
-		p.result.keep(KeptNotFinal, stay)
+		p.result.keep(retentionops.KeptNotFinal, stay)
 		if seen < int64(p.config.BatchSize) || ordered && rows == 0 {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -30,15 +31,15 @@ func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) 
 	}
 	owner := r.db
 	r.db = testkit.Open(t, "pgx", testkit.As(t, r.dsn, migrations.Retention))
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "a mirror may still have the record")
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "a mirror may still have the record")
 	testkit.Exec(t, owner, `update millrace.inbox_offset set recreated_at = recreated_at - interval '7 days'`)
 	retained = retention.Forever
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "this mirror keeps it")
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "this mirror keeps it")
 
 	retained = 7 * day
 	role := testkit.Scan[string](t, r.db, "select quote_ident(current_user)")
 	testkit.Exec(t, owner, "revoke select (recreated_at) on millrace.inbox_offset from "+role)
-	require.EqualValues(t, 2, r.clean(config).Kept[retention.KeptNotCommitted], "with the grants of an earlier release")
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "with the grants of an earlier release")
 	testkit.Exec(t, owner, "grant select (recreated_at) on millrace.inbox_offset to "+role)
 	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])
 	require.Equal(t, "since", testkit.Scan[string](t, r.db, "select event_id from millrace.inbox"))

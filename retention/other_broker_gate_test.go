@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -27,7 +28,7 @@ func TestOnAnotherBrokerOnlyTheReconciliationIsWaived(t *testing.T) {
 
 	result := r.clean(retention.Config{OtherBroker: true})
 	require.EqualValues(t, 3, result.Deleted["outbox"])
-	for _, reason := range []string{retention.KeptNotConsumed, retention.KeptUnsettled, retention.KeptUnreconciled} {
+	for _, reason := range []string{retentionops.KeptNotConsumed, retentionops.KeptUnsettled, retentionops.KeptUnreconciled} {
 		require.EqualValues(t, 3, result.Kept[reason], reason)
 	}
 	r.clean(retention.Config{OtherBroker: true})

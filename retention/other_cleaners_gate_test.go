@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -23,7 +24,7 @@ func TestAnUnsetSettingLeavesTheEventsThatAnotherCleanerKeeps(t *testing.T) {
 	} {
 		r.beside(other)
 		r.oldAuditEntry()
-		planned, err := r.cleaner(unset).Plan(t.Context())
+		planned, err := r.cleaner(unset).PlanAsOf(t.Context(), time.Time{})
 		require.NoError(t, err)
 		result := r.clean(unset)
 		require.Zero(t, result.Deleted["outbox"], remedy)
@@ -40,7 +41,7 @@ func TestAnUnsetSettingLeavesTheEventsThatAnotherCleanerKeeps(t *testing.T) {
 	require.Zero(t, r.count("select count(succeeded_at) from millrace.retention_control"), "the alert must fire if the other cleaner is gone")
 
 	r.exec("update millrace.retention_cleaner set seen_at = now() - interval '36 days'")
-	planned, err := r.cleaner(unset).Plan(t.Context())
+	planned, err := r.cleaner(unset).PlanAsOf(t.Context(), time.Time{})
 	require.NoError(t, err)
 	require.EqualValues(t, 5, planned.Deleted["outbox"])
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
-	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
 
@@ -13,8 +12,6 @@ import (
 )
 
 var (
-	//go:embed sql/outbox_verdict.sql
-	outboxVerdictSQL string
 	//go:embed sql/outbox_next.sql
 	outboxNextSQL string
 	//go:embed sql/outbox_records.sql
@@ -107,18 +104,13 @@ func (p *pass) cleanOutbox(ctx context.Context) error {
 func (p *pass) look(ctx context.Context, after place, among int) (page []judged, err error) {
 	err = p.search(ctx, func(db postgres.Executor) (err error) {
 		page, err = postgres.Collect(ctx, db, func(j *judged) []any { return []any{&j.shard, &j.position, &j.bytes, &j.verdict, &j.young} },
-			p.judging(outboxNextSQL, outboxLookSQL), p.verdictArguments(after.position, after.shard, p.config.BatchSize, among)...)
+			p.rules().Judging(outboxNextSQL, outboxLookSQL), p.verdictArguments(after.position, after.shard, p.config.BatchSize, among)...)
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("outbox: look: %w", err)
 	}
 	return page, nil
-}
-
-// judging puts a page and a continuation around outbox_verdict.sql.
-func (c *Cleaner) judging(page, statement string) string {
-	return c.query(strings.Replace(outboxVerdictSQL, "{{page}}", page, 1) + statement)
 }
 
 // verdictArguments returns $1 to $3 of outbox_verdict.sql, followed by more.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 // bucket is how many positions can share a row of receipts.
@@ -50,7 +52,7 @@ func (p *pass) deleteEvents(ctx context.Context, c candidates) error {
 	if p.readsEvents() {
 		if kept, err := p.beforeDelete(ctx, shards, positions); kept || err != nil {
 			if kept {
-				p.result.keep(KeptReferenced, int64(len(c.positions)))
+				p.result.keep(retentionops.KeptReferenced, int64(len(c.positions)))
 			}
 			return err
 		}
@@ -100,7 +102,7 @@ func (p *pass) deletePage(ctx context.Context, page string, arguments ...any) (e
 	noted := p.cleaned
 	err = p.batch(ctx, func(tx *sql.Tx) error {
 		now := cleaned{before: p.belowFloor(*p.cuts.outbox)}
-		err := tx.QueryRowContext(ctx, p.judging(page, outboxDeleteSQL), p.verdictArguments(arguments...)...).
+		err := tx.QueryRowContext(ctx, p.rules().Judging(page, outboxDeleteSQL), p.verdictArguments(arguments...)...).
 			Scan(&fits, &seen, &events, &receipts, &discarded, &stay, &now.run)
 		if err != nil || events == 0 || now == noted {
 			return err
@@ -123,7 +125,7 @@ func (p *pass) deletePage(ctx context.Context, page string, arguments ...any) (e
 	if err != nil {
 		return events, true, fmt.Errorf("outbox: delete: %w", err)
 	}
-	p.result.keep(KeptLocked, seen-events-kept)
+	p.result.keep(retentionops.KeptLocked, seen-events-kept)
 	return events, true, nil
 }
 

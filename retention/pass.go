@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 // pressureInterval is how often a pass checks replication lag and lock waits.
@@ -78,7 +79,7 @@ type cuts struct {
 	copies time.Time
 }
 
-// run cleans the outbox last, so that Plan, which deletes nothing, gives the same counts. The next pass deletes the inbox rows and
+// run cleans the outbox last, so that PlanAsOf, which deletes nothing, gives the same counts. The next pass deletes the inbox rows and
 // log rows of those events.
 func (p *pass) run(ctx context.Context) error {
 	return p.runWhole(ctx, (*pass).cleanInbox, (*pass).cleanAged, (*pass).cleanLog, (*pass).cleanOutbox)
@@ -249,7 +250,7 @@ func (p *pass) search(ctx context.Context, f func(db postgres.Executor) error) e
 	if err := p.step(ctx); err != nil {
 		return err
 	}
-	return p.timed(func() error { return untimedTx.Run(ctx, p.db, func(tx *sql.Tx) error { return f(tx) }) })
+	return p.timed(func() error { return retentionops.UntimedTx.Run(ctx, p.db, func(tx *sql.Tx) error { return f(tx) }) })
 }
 
 // batch runs f under the lease and the lock that retention shares with reconciliation. It stops the pass if a lock is not
@@ -267,7 +268,7 @@ func (p *pass) batch(ctx context.Context, f func(tx *sql.Tx) error) error {
 
 func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 	limit := max(p.config.Lease/2, p.config.LockTimeout)
-	limited := postgres.Tx{Idle: limit, Lock: p.config.LockTimeout, Statement: limit, Durable: true, Planning: rowByRow}
+	limited := postgres.Tx{Idle: limit, Lock: p.config.LockTimeout, Statement: limit, Durable: true, Planning: retentionops.RowByRow}
 	return limited.Run(ctx, p.db, func(tx *sql.Tx) error {
 		if err := postgres.OnlyRow(ctx, tx, controlLockSQL, p.config.Schema, "ledger_control"); err != nil {
 			return fmt.Errorf("lock: %w", err)
@@ -285,12 +286,6 @@ func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 		return f(tx)
 	})
 }
-
-// rowByRow is for rows that are looked up one by one. Scanning a small table for each would be most of the cost.
-const rowByRow = postgres.Uncompiled | postgres.NoSeqScan
-
-// untimedTx lifts the role's time limits, because a page that exceeds them would stop every pass at the same place.
-var untimedTx = postgres.Tx{Statement: postgres.NoLimit, Durable: true, Planning: rowByRow}
 
 // lockLost reports whether err is a lock timeout or a deadlock.
 func lockLost(err error) bool {

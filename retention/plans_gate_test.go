@@ -4,6 +4,7 @@ package retention_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -26,7 +27,7 @@ func TestNoPlanOfACleanerIsCompiledForWhichThatTakesLongerThanTheBatch(t *testin
 	// Events are judged under this one.
 	r.exec(`alter function millrace.anchor() rename to incarnation`)
 	r.exec(`create function millrace.anchor() returns text language sql volatile as 'select compiled(); select millrace.incarnation()'`)
-	planned, err := r.cleaner(retention.Config{}).Plan(t.Context())
+	planned, err := r.cleaner(retention.Config{}).PlanAsOf(t.Context(), time.Time{})
 	require.NoError(t, err)
 	require.EqualValues(t, 20, planned.Deleted["outbox"])
 	require.EqualValues(t, 20, r.clean(retention.Config{}).Deleted["outbox"])

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 var (
@@ -40,7 +41,7 @@ type Purged struct {
 // If ctx ends, the result counts the rows deleted so far, and the next call continues. PurgeInbox can return ErrDedupWindow and
 // ErrHeld.
 func (c *Cleaner) PurgeInbox(ctx context.Context, config PurgeConfig, by inbox.By) (Purged, error) {
-	err := config.Check(c.config.Inbox)
+	err := config.check(c.config.Inbox)
 	if !config.DryRun {
 		err = errors.Join(err, by.Validate())
 	}
@@ -99,8 +100,8 @@ type PurgeConfig struct {
 // ErrDedupWindow means that a purge would delete rows that are still needed to recognise duplicates.
 var ErrDedupWindow = errors.New("below the dedup window")
 
-// Check returns ErrDedupWindow if OlderThan is shorter than window and Override is not set. OlderThan must also be positive.
-func (c PurgeConfig) Check(window time.Duration) error {
+// check returns ErrDedupWindow if OlderThan is shorter than window and Override is not set. OlderThan must also be positive.
+func (c PurgeConfig) check(window time.Duration) error {
 	if c.OlderThan <= 0 {
 		return errors.New("OlderThan is not positive")
 	}
@@ -110,12 +111,9 @@ func (c PurgeConfig) Check(window time.Duration) error {
 	return nil
 }
 
-// ErrNoConsumer means that no such consumer is known.
-var ErrNoConsumer = errors.New("no such consumer is known")
-
 // Forget stops keeping events for a retired consumer, writes an audit entry and returns the number of topics affected. An empty
 // topic means all its topics. If the consumer returns, only events sent after Forget are kept for it. A dry run only counts. Forget
-// returns ErrNoConsumer for an unknown consumer.
+// returns an error for an unknown consumer.
 //
 // A consumer in a peer is called "PEER/CONSUMER", and "PEER/*" means all consumers of that peer. See ledger.Peer.
 func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.By, dryRun bool) (topics int, err error) {
@@ -127,7 +125,7 @@ func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.B
 			err = tx.QueryRowContext(ctx, c.query(consumerForgetSQL), consumer, topic, by.Actor, by.Reason).Scan(&topics)
 		}
 		if err == nil && topics == 0 {
-			err = fmt.Errorf("%w: %q", ErrNoConsumer, consumer)
+			err = fmt.Errorf("%w: %q", retentionops.ErrNoConsumer, consumer)
 		}
 		return err
 	})

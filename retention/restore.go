@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/archive"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 var (
@@ -47,14 +48,6 @@ const (
 	// transactions see no change, because restoreShowSQL undoes it before the commit. A row filter would need PostgreSQL 15.
 	restoreHideSQL = `select {{schema}}.publish_outbox(false) from set_config('millrace.restoring', 'on', true)`
 	restoreShowSQL = `select {{schema}}.publish_outbox(true)`
-)
-
-var (
-	// ErrDifferent means that the outbox has an archived event with different content, or another event has its position or
-	// version.
-	ErrDifferent = errors.New("another content is there")
-	// ErrUnpassed means that a relay has not reached the position of an archived event, and would send it again.
-	ErrUnpassed = errors.New("a relay has not come that far")
 )
 
 // RestoreConfig says what Restore brings back.
@@ -113,7 +106,8 @@ type Restored struct {
 // Restored events keep their age. A Cleaner deletes them again after the next reconciliation, unless you raise Config.Outbox. In
 // another database they may stay until the events written there earlier are old.
 //
-// Restore can return ErrArchive, ErrDifferent and ErrUnpassed.
+// Restore fails if an archive is damaged, if the outbox has other content in an event's place, or if a relay has not passed an event's
+// position and would send it again.
 func Restore(ctx context.Context, db *sql.DB, config RestoreConfig, by inbox.By) (Restored, error) {
 	config.setDefaults()
 	err := config.Validate()
@@ -158,7 +152,7 @@ func picked(manifests []archive.Manifest, files []string) ([]archive.Manifest, e
 	for _, file := range files {
 		i := slices.IndexFunc(manifests, func(m archive.Manifest) bool { return m.File == file })
 		if i < 0 {
-			return nil, fmt.Errorf("%w: %s has no manifest", ErrArchive, file)
+			return nil, fmt.Errorf("%w: %s has no manifest", archive.ErrDamaged, file)
 		}
 		some = append(some, manifests[i])
 	}
@@ -201,7 +195,7 @@ func (r *restoring) wanted(ctx context.Context, tx *sql.Tx, lines [][]byte) (wan
 	for n, line := range lines {
 		l, err := archive.Read(line)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrArchive, err)
+			return nil, fmt.Errorf("%w: %w", archive.ErrDamaged, err)
 		}
 		ids[n], marked[n] = l.EventID, l.Erased()
 	}
@@ -232,7 +226,7 @@ func (r *restoring) firstCount(eventID string) bool {
 func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 	limited := postgres.Tx{
 		Idle: postgres.SettleTimeout, Lock: r.config.LockTimeout, Statement: 6 * postgres.SettleTimeout,
-		Durable: true, Planning: rowByRow, Rollback: r.config.DryRun,
+		Durable: true, Planning: retentionops.RowByRow, Rollback: r.config.DryRun,
 	}
 	var rows int64
 	err := limited.Run(ctx, r.db, func(tx *sql.Tx) (err error) {
@@ -246,7 +240,7 @@ func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 			return fmt.Errorf("compare: %w", err)
 		}
 		if different != "" {
-			return fmt.Errorf("event %s: %w", different, ErrDifferent)
+			return fmt.Errorf("event %s: %w", different, retentionops.ErrDifferent)
 		}
 		if r.config.DryRun {
 			rows = int64(len(lines)) - present
@@ -269,7 +263,7 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 	for _, line := range lines {
 		e, err := decodeEvent(line)
 		if err != nil {
-			return 0, fmt.Errorf("%w: %w", ErrArchive, err)
+			return 0, fmt.Errorf("%w: %w", archive.ErrDamaged, err)
 		}
 		highestOfAll = max(highestOfAll, e.Position)
 		if e.CreatedAt.After(latest) {
@@ -296,7 +290,7 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 		r.query(restoreSQL), records)
 	if err != nil {
 		if postgres.State(err) == postgres.UniqueViolation { // a position, or a version of an aggregate
-			return 0, fmt.Errorf("%w: %w", ErrDifferent, err)
+			return 0, fmt.Errorf("%w: %w", retentionops.ErrDifferent, err)
 		}
 		return 0, fmt.Errorf("insert: %w", err)
 	}
@@ -321,7 +315,7 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 	if len(ahead) > 0 {
 		u := ahead[0]
 		return 0, fmt.Errorf("%w: shard %d is known to be at position %d, but an archived event has position %d; stop the relays, or wait until they pass it",
-			ErrUnpassed, u.shard, u.reached, u.position)
+			retentionops.ErrUnpassed, u.shard, u.reached, u.position)
 	}
 	return rows, show()
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -130,7 +130,7 @@ func TestAFullServerDoesNotEndRun(t *testing.T) {
 	p, logger, stop := start(deposited.On(book("books")))
 	defer stop()
 	limit("-1")
-	awaitError(t, logger, outbox.ErrSequenceBehind.Error())
+	awaitError(t, logger, outboxdb.ErrSequenceBehind.Error())
 	require.Zero(t, p.RelayStats().Sent)
 	require.ErrorContains(t, p.Health(t.Context()), "relay")
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -39,7 +40,7 @@ func TestARebuildKnowsWhetherTheArchiveIsComplete(t *testing.T) {
 		cleaner, err := retention.NewCleaner(db, retention.Config{Archive: archive}, nil)
 		require.NoError(t, err)
 		by := inbox.By{Actor: "test", Reason: "the topic has no consumer yet"}
-		_, err = cleaner.ForgetTopic(t.Context(), deposited.Topic, retention.ForgetTopicConfig{Override: true}, by)
+		_, err = retentionops.Operator{DB: db}.ForgetTopic(t.Context(), deposited.Topic, retentionops.ForgetTopicConfig{Override: true}, by)
 		require.NoError(t, err)
 		report, err := cleaner.Clean(t.Context())
 		require.NoError(t, err)

@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/examples/guides"
 	"github.com/millrace-go/millrace/examples/move"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
@@ -81,7 +82,7 @@ func inSecondStage(r *shopReplica) {
 	var failed sync.Map
 	bill := func(msg *message.Message) error {
 		err := r.bill(msg)
-		assert.NotErrorIs(t, err, outbox.ErrCannotJoin) //nolint:testifylint // not in the goroutine of the test
+		assert.NotErrorIs(t, err, nesting.ErrCannotJoin) //nolint:testifylint // not in the goroutine of the test
 		if _, again := failed.LoadOrStore(msg.UUID, true); !again && strings.HasSuffix(msg.UUID, "7") {
 			return errNotYet // a write that has missed the handler's transaction now repeats
 		}

@@ -16,10 +16,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -150,7 +150,7 @@ func onlyEventsBetween(t *testing.T, s *shop) {
 	require.Equal(t, []string{"unsent-1", "unsent-2", "unsent-3"}, s.carryOnce())
 
 	_, err = s.operator().Discard(t.Context(), discard("unsent-3"))
-	require.ErrorIs(t, err, outbox.ErrCarrier, "Debezium has sent it, and nobody has read its receipt")
+	require.ErrorIs(t, err, outboxdb.ErrCarrier, "Debezium has sent it, and nobody has read its receipt")
 	sent, err = s.newRelay(false).RunOnce(t.Context(), 10)
 	require.NoError(t, err)
 	require.Equal(t, 4, sent)
@@ -190,7 +190,7 @@ func (s *shop) writeScheduled(key string) error {
 
 func workForRelay(t *testing.T, s *shop) {
 	require.NoError(t, s.writeScheduled("scheduled"))
-	require.NoError(t, s.operator().Pause(t.Context(), outbox.Pause{Topic: s.topic, Reason: by.Reason}, false))
+	require.NoError(t, s.operator().Pause(t.Context(), outboxdb.Pause{Topic: s.topic, Reason: by.Reason}, false))
 	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 2)", s.topic)
 	testkit.Exec(t, s.db, "create publication "+s.name)
 	testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = 'sarama', assumed = false")
@@ -211,16 +211,16 @@ func refusals(t *testing.T, s *shop) {
 	require.Equal(t, "java f", testkit.Scan[string](t, s.db, "select concat_ws(' ', partitioner, assumed) from millrace.outbox_kafka"), "for later relays")
 	s.write(order("pending", 1))
 
-	require.ErrorIs(t, s.newRelay(false).Run(t.Context()), outbox.ErrCarrier)
+	require.ErrorIs(t, s.newRelay(false).Run(t.Context()), outboxdb.ErrCarrier)
 	err := s.writeScheduled("scheduled")
-	require.ErrorIs(t, err, outbox.ErrCarrier)
+	require.ErrorIs(t, err, outboxdb.ErrCarrier)
 	require.True(t, event.IsPermanent(err))
 	for _, dryRun := range []bool{true, false} {
-		require.ErrorIs(t, s.operator().Pause(t.Context(), outbox.Pause{Topic: s.topic, Reason: by.Reason}, dryRun), outbox.ErrCarrier)
+		require.ErrorIs(t, s.operator().Pause(t.Context(), outboxdb.Pause{Topic: s.topic, Reason: by.Reason}, dryRun), outboxdb.ErrCarrier)
 		operation := discard("pending-1")
 		operation.DryRun = dryRun
 		_, err = s.operator().Discard(t.Context(), operation)
-		require.ErrorIs(t, err, outbox.ErrCarrier)
+		require.ErrorIs(t, err, outboxdb.ErrCarrier)
 	}
 	for _, ofOlderProgram := range []string{
 		"insert into millrace.outbox_relay (relay_id, name, lease_ms, lease_until) values (gen_random_uuid(), 'old', 1000, now())",
@@ -242,7 +242,7 @@ func connectorBehind(t *testing.T, s *shop) {
 		select shard, position, event_id, topic, 'quarantined', false from millrace.outbox`)
 
 	_, err := s.operator().Discard(t.Context(), discard("refused-1"))
-	require.ErrorIs(t, err, outbox.ErrCarrier)
+	require.ErrorIs(t, err, outboxdb.ErrCarrier)
 	s.switchTo(carriers.Relay) // it drops the slot
 	_, err = s.operator().Discard(t.Context(), discard("refused-1"))
 	require.NoError(t, err)
@@ -285,7 +285,7 @@ func droppedEvent(t *testing.T, s *shop) {
 	stop()
 
 	_, err := s.operator().Retry(t.Context(), discard("dropped-1"))
-	require.ErrorIs(t, err, outbox.ErrCarrier)
+	require.ErrorIs(t, err, outboxdb.ErrCarrier)
 	_, err = s.operator().Discard(t.Context(), discard("oversize-1"))
 	require.NoError(t, err)
 	report := s.reconcile()

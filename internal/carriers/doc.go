@@ -7,7 +7,7 @@
 //	switched, err := carriers.Switch(ctx, db, config, inbox.By{Actor: "platform team", Reason: "one carrier for all services"})
 //
 // Under Debezium the database refuses a relay, a deliver_at in the future, a pause and the discard of a pending event, each with
-// outbox.ErrCarrier. Timers work. The server needs wal_level=logical; PostgreSQL 14 is enough, because no row filter is used.
+// outboxdb.ErrCarrier. Timers work. The server needs wal_level=logical; PostgreSQL 14 is enough, because no row filter is used.
 //
 // SwitchToKafka is for an outbox whose broker is PostgreSQL. It needs no Debezium.
 package carriers

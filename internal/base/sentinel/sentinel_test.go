@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -20,9 +21,9 @@ func TestErrorsMatchAcrossPackagesIfTheyMeanTheSame(t *testing.T) {
 	meanings := map[error]string{
 		outbox.ErrClosed: "closed", inbox.ErrClosed: "closed", kafka.ErrClosed: "closed", pipeline.ErrClosed: "closed",
 		event.ErrNoTx: "no transaction", outbox.ErrNoTx: "no transaction", handlers.ErrNoTx: "no transaction",
-		outbox.ErrNotFound: "not found", inbox.ErrNotFound: "not found", ledgerdb.ErrNotFound: "not found",
+		outboxdb.ErrNotFound: "not found", inbox.ErrNotFound: "not found", ledgerdb.ErrNotFound: "not found",
 		outbox.ErrOutcomeUnknown: "outcome", inbox.ErrOutcomeUnknown: "outcome",
-		outbox.ErrUnexpectedCount: "count", inbox.ErrUnexpectedCount: "count",
+		outboxdb.ErrUnexpectedCount: "count", inbox.ErrUnexpectedCount: "count",
 	}
 	for err, meaning := range meanings {
 		for target, other := range meanings {

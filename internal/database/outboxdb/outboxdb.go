@@ -1,5 +1,6 @@
-// Package outboxdb reads the outbox's events, relays and shards for operators, and explains the database's errors.
-// outbox.Operator bases its changes on these reads. The command and the console show them.
+// Package outboxdb is the outbox as an operator sees it. Reader shows events, relays and shards, and Operator counts and changes events.
+// The command and the console use both, and outbox.Operator offers a part of them to users. The package also has the errors, limits
+// and checks that the operator shares with the outbox's writers and relays.
 //
 //	detail, err := outboxdb.NewReader(db, schema).Show(ctx, eventID, false)
 package outboxdb
@@ -20,8 +21,11 @@ import (
 var (
 	ErrNotFound    = sentinel.New(sentinel.NotFound, "no such event")
 	ErrNotMigrated = errors.New(`the outbox tables are missing: run "millrace migrate up" or call migrations.Up`)
-	ErrCarrier     = errors.New("outbox: refused because of the carrier")
 )
+
+// ErrCarrier means that an operation is impossible with the current carrier. While Debezium sends the outbox's events, the database
+// refuses a relay, a deliver_at in the future, a pause, and the discard of a pending event.
+var ErrCarrier = errors.New("outbox: refused because of the carrier")
 
 // Reader reads the outbox in one schema. It keeps no state.
 type Reader struct {

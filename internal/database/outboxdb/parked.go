@@ -126,6 +126,15 @@ func (p *ParkedEvent) Obstacle() string {
 	}
 }
 
+// The states of a parked event, as outbox_parked stores them.
+const (
+	stateScheduled   = "scheduled"
+	stateRetrying    = "retrying"
+	stateBlocked     = "blocked"
+	stateQuarantined = "quarantined"
+	stateDiscarded   = "discarded"
+)
+
 // MaxParked is the largest number of parked events that one call lists or changes.
 const MaxParked = 10_000
 
@@ -142,7 +151,7 @@ type Filter struct {
 // Validate returns an error that lists every invalid field.
 func (f Filter) Validate() error {
 	var errs []error
-	if !slices.Contains([]string{"", "scheduled", "retrying", "blocked", "quarantined", "discarded"}, f.State) {
+	if !slices.Contains([]string{"", stateScheduled, stateRetrying, stateBlocked, stateQuarantined, stateDiscarded}, f.State) {
 		errs = append(errs, fmt.Errorf("State %q is none of scheduled, retrying, blocked, quarantined and discarded", f.State))
 	}
 	if (f.AggregateType == "") != (f.AggregateID == "") {

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/backoff"
@@ -106,7 +107,7 @@ func (p *Publisher) isAway(ctx context.Context) bool {
 //     transaction, an INSERT that reaches the server late could still commit after Lookup has answered "no".
 //   - One of several messages may conflict with a stored event. A conflict would split the list into several statements.
 func (c *ownCommit) forOneStatement(ctx context.Context) (drafts []*draft) {
-	if len(c.messages) > outbox.DefaultMaxRows {
+	if len(c.messages) > outboxdb.DefaultMaxRows {
 		return nil
 	}
 	bytes := 0
@@ -206,7 +207,7 @@ func (c *ownCommit) explain(ctx context.Context, err error) error {
 	case !c.connected:
 		return fmt.Errorf("no connection within %s (if the caller's own transaction holds one, attach that with event.InTx): %w",
 			postgres.SettleTimeout, err)
-	case len(c.messages) > outbox.DefaultMaxRows:
+	case len(c.messages) > outboxdb.DefaultMaxRows:
 		return fmt.Errorf("a Publish without a transaction has %s, and %d messages took longer (publish fewer in each call, "+
 			"or attach your own transaction with event.InTx): %w", postgres.SettleTimeout, len(c.messages), err)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -192,7 +193,7 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 		return p.outbox.Write(topic, sealed(drafts...))
 	}
 	ctx, written := drafts[0].Context(), 0
-	for limit := outbox.DefaultMaxRows; len(drafts) > 0; {
+	for limit := outboxdb.DefaultMaxRows; len(drafts) > 0; {
 		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
 		// The flag unindexed of part[0] is valid for the whole part. Only resolve sets this flag, and after resolve the limit is 1, so a
 		// draft with the flag is alone in its part.
@@ -201,7 +202,7 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 			return err
 		}
 		written += n
-		drafts, limit = drafts[n:], min(2*limit, outbox.DefaultMaxRows)
+		drafts, limit = drafts[n:], min(2*limit, outboxdb.DefaultMaxRows)
 		if n == len(part) {
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// ErrDamaged is retention.ErrArchive.
+// ErrDamaged means that an archive is damaged or incomplete.
 var ErrDamaged = errors.New("the archive is damaged")
 
 // Manifest describes one archive file, and is stored beside it. If a file has no manifest, its events were not deleted.

@@ -19,7 +19,6 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/views/calls"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 // MaxCalls is how many unknown calls a history reads.
@@ -104,7 +103,7 @@ func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (Histo
 	switch found, err := reader.Show(ctx, eventID, false); {
 	case err == nil:
 		written = &found
-	case !errors.Is(err, outbox.ErrNotFound):
+	case !errors.Is(err, outboxdb.ErrNotFound):
 		return History{}, err
 	}
 	trace, err := store.Trace(ctx, eventID)
@@ -155,7 +154,7 @@ func (r *History) readDeaths(ctx context.Context, reader outboxdb.Reader) error 
 					At: record.CreatedAt, Source: "inbox", What: "failed", Consumer: d.Consumer,
 					Class: record.Metadata[delivery.ErrorClassKey], Error: record.Metadata[delivery.ReasonKey],
 				})
-			case !errors.Is(err, outbox.ErrNotFound):
+			case !errors.Is(err, outboxdb.ErrNotFound):
 				return err
 			}
 		}

@@ -20,7 +20,6 @@ import (
 	"github.com/millrace-go/millrace/internal/views/reading"
 	"github.com/millrace-go/millrace/internal/views/stuck"
 	"github.com/millrace-go/millrace/internal/views/timers"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -43,7 +42,7 @@ var deadSQL string
 type Source struct {
 	db       *sql.DB
 	schema   string
-	operator *outbox.Operator
+	operator *outboxdb.Operator
 	store    *inboxops.Store
 	cleaner  *retention.Cleaner // only reads the pace
 }
@@ -53,7 +52,7 @@ func NewSource(db *sql.DB, upkeep retention.Config) (*Source, error) {
 	schema := upkeep.Schema
 	s := &Source{db: db, schema: schema}
 	var errs [3]error
-	s.operator, errs[0] = outbox.NewOperator(db, outbox.OperatorConfig{Schema: schema})
+	s.operator, errs[0] = outboxdb.NewOperator(db, outboxdb.OperatorConfig{Schema: schema})
 	s.store, errs[1] = inboxops.NewStore(db, inboxops.Config{Schema: schema})
 	s.cleaner, errs[2] = retention.NewCleaner(db, upkeep, nil)
 	return s, cmp.Or(errs[:]...)

@@ -17,7 +17,6 @@ import (
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/views/timers"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 const noRelay = "warning: no relay is running, so no event is sent.\nStart one with: millrace run"
@@ -28,19 +27,19 @@ const noReceipts = "warning: Debezium is the carrier, and no process reads the r
 const longClaim = 30 * time.Second
 
 type outboxStatsReport struct {
-	Pending         int64              `json:"pending"`
-	Claimed         int64              `json:"claimed"`
-	Retrying        int64              `json:"retrying"`
-	Blocked         int64              `json:"blocked"`
-	Quarantined     int64              `json:"quarantined"`
-	Scheduled       int64              `json:"scheduled"`
-	Sent            *int64             `json:"sent"` // null with --unsent
-	Discarded       int64              `json:"discarded"`
-	OldestPendingMS int64              `json:"oldest_pending_ms"` // pending or claimed
-	OldestMS        map[string]*int64  `json:"oldest_ms"`         // null = there is none
-	Paused          []outbox.Pause     `json:"paused"`
-	Held            []outbox.HeldTopic `json:"held"`
-	Timers          *timerTotals       `json:"timers"` // null = the role may not read them
+	Pending         int64                `json:"pending"`
+	Claimed         int64                `json:"claimed"`
+	Retrying        int64                `json:"retrying"`
+	Blocked         int64                `json:"blocked"`
+	Quarantined     int64                `json:"quarantined"`
+	Scheduled       int64                `json:"scheduled"`
+	Sent            *int64               `json:"sent"` // null with --unsent
+	Discarded       int64                `json:"discarded"`
+	OldestPendingMS int64                `json:"oldest_pending_ms"` // pending or claimed
+	OldestMS        map[string]*int64    `json:"oldest_ms"`         // null = there is none
+	Paused          []outboxdb.Pause     `json:"paused"`
+	Held            []outboxdb.HeldTopic `json:"held"`
+	Timers          *timerTotals         `json:"timers"` // null = the role may not read them
 
 	unrelayed string // the warning if no process has a lease
 }
@@ -87,7 +86,7 @@ For a dashboard, use /metrics of "millrace run".`,
 }
 
 func (a *app) outboxStats(ctx context.Context, db *sql.DB, c config.Config, unsent bool) error {
-	o, err := outbox.NewOperator(db, outbox.OperatorConfig{Schema: c.Schema})
+	o, err := outboxdb.NewOperator(db, outboxdb.OperatorConfig{Schema: c.Schema})
 	if err != nil {
 		return command.Usage(err)
 	}
@@ -154,7 +153,7 @@ func (r timerTotals) show(t table.Writer) {
 	}
 }
 
-func newOutboxStatsReport(t outbox.Totals) outboxStatsReport {
+func newOutboxStatsReport(t outboxdb.Totals) outboxStatsReport {
 	r := outboxStatsReport{
 		Pending: t.Pending, Claimed: t.Claimed, Retrying: t.Retrying, Blocked: t.Blocked, Quarantined: t.Quarantined,
 		Scheduled: t.Scheduled, Discarded: t.Discarded, OldestPendingMS: t.OldestPending.Milliseconds(),
@@ -204,7 +203,7 @@ func age(milliseconds int64) string {
 	return (time.Duration(milliseconds) * time.Millisecond).Round(time.Second).String()
 }
 
-func showHeld(held []outbox.HeldTopic) func(table.Writer) {
+func showHeld(held []outboxdb.HeldTopic) func(table.Writer) {
 	return func(t table.Writer) {
 		t.AppendHeader(table.Row{"held topic", "reason", "shards", "since", "failures"})
 		for _, h := range held {
@@ -225,7 +224,7 @@ func remedyApart(message string) string {
 	return strings.ReplaceAll(message, ": millrace ", ":\n  millrace ")
 }
 
-func showPaused(paused []outbox.Pause) func(table.Writer) {
+func showPaused(paused []outboxdb.Pause) func(table.Writer) {
 	return func(t table.Writer) {
 		t.AppendHeader(table.Row{"paused", "since", "by", "reason"})
 		t.SetCaption("End a pause with: millrace outbox resume --topic TOPIC (or --aggregate TYPE/ID)")

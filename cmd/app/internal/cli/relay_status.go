@@ -15,7 +15,6 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
-	"github.com/millrace-go/millrace/outbox"
 )
 
 func newRelay(a *app) *cobra.Command {
@@ -25,8 +24,8 @@ func newRelay(a *app) *cobra.Command {
 type relayStatusReport struct {
 	Relays []registeredRelay      `json:"relays"`
 	Shards []outboxdb.ShardStatus `json:"shards"`
-	Held   []outbox.HeldTopic     `json:"held"`
-	Paused []outbox.Pause         `json:"paused"`
+	Held   []outboxdb.HeldTopic   `json:"held"`
+	Paused []outboxdb.Pause       `json:"paused"`
 }
 
 type registeredRelay struct {
@@ -46,7 +45,7 @@ func newRelayStatus(a *app) *cobra.Command {
 		Long: `Shows the relays, their leases and their shards. A shard's lag counts the events that are neither sent nor parked, among
 the next 1000. The rate covers the last 10 seconds. The frontier is the position in the outbox up to which the shard is read.`,
 		Args: command.NoArgs,
-		RunE: a.onOutbox(func(ctx context.Context, o *outbox.Operator, reader outboxdb.Reader, _ []string) error {
+		RunE: a.onOutbox(func(ctx context.Context, o *outboxdb.Operator, reader outboxdb.Reader, _ []string) error {
 			relays, err := reader.Relays(ctx)
 			shards, errShards := reader.Shards(ctx)
 			held, errHeld := o.Held(ctx)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/retention"
+	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 type forgetCleanerReport struct {
@@ -30,8 +30,8 @@ Exit codes: 5 no cleaner has that name.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.withCleaner(func(ctx context.Context, cleaner *retention.Cleaner, args []string) error {
-		if err := cleaner.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retentionops.Operator, args []string) error {
+		if err := o.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
 			return err
 		}
 		return a.Document(forgetCleanerReport{args[0], dryRun}, func(t table.Writer) {
@@ -63,8 +63,8 @@ Exit codes: 5 no such archive is recorded, 6 DIR still has archived events.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.withCleaner(func(ctx context.Context, cleaner *retention.Cleaner, args []string) error {
-		if err := cleaner.ForgetArchive(ctx, args[0], by, dryRun); err != nil {
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retentionops.Operator, args []string) error {
+		if err := o.ForgetArchive(ctx, args[0], by, dryRun); err != nil {
 			return err
 		}
 		return a.Document(forgetArchiveReport{args[0], dryRun}, func(t table.Writer) {

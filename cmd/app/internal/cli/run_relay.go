@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
@@ -87,7 +88,7 @@ func (a *app) serveRelay(ctx context.Context, listen string, relay *forwarder.Fo
 	go func() { running <- relay.Run(context.WithoutCancel(ctx)) }()
 	select {
 	case err = <-running:
-		if !errors.Is(err, outbox.ErrCarrier) {
+		if !errors.Is(err, outboxdb.ErrCarrier) {
 			err = errors.Join(errors.New("the relay stopped unexpectedly"), err)
 		}
 	case <-server.ended: // close says why

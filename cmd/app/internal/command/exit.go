@@ -19,12 +19,14 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/job"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/internal/views/stuck"
@@ -97,13 +99,13 @@ func withValues(args []string) (inputs []string) {
 // nextStep returns a line with the remedy for errors of the libraries, which know no commands or flags.
 func nextStep(cmd *cobra.Command, err error) string {
 	switch {
-	case errors.Is(err, inbox.ErrUnexpectedCount), errors.Is(err, outbox.ErrUnexpectedCount):
+	case errors.Is(err, inbox.ErrUnexpectedCount), errors.Is(err, outboxdb.ErrUnexpectedCount):
 		return "\nNothing was changed. Count again with --dry-run."
-	case errors.Is(err, outbox.ErrNotPaused):
+	case errors.Is(err, outboxdb.ErrNotPaused):
 		return "\nSee what is paused with: millrace outbox stats"
 	case errors.Is(err, inboxops.ErrNotPaused):
 		return "\nSee what is paused with: millrace consumer paused"
-	case errors.Is(err, outbox.ErrNotFound) && strings.Contains(cmd.Use, "EVENT_ID"): // the error of a missing job or finding matches too
+	case errors.Is(err, outboxdb.ErrNotFound) && strings.Contains(cmd.Use, "EVENT_ID"): // the error of a missing job or finding matches too
 		return "\nFind event ids with: millrace event search\nFor an event of another producer, use: millrace event trace"
 	case postgres.State(err) == postgres.InsufficientPrivilege:
 		return "\nThe database role lacks a right. See: millrace migrate grants --help"
@@ -233,14 +235,14 @@ func exitCode(err error) int {
 		return codeTrouble
 	case is(ErrPartly, ledgerdb.ErrStopped, ledgerdb.ErrCancelled, stuck.ErrNotObeyed):
 		return codePartly
-	case is(ErrNotFound, inbox.ErrNotFound, inboxops.ErrNotPaused, outbox.ErrNotFound, outbox.ErrNotPaused, progress.ErrNoGroup, privilege.ErrNoRole, retention.ErrNoConsumer, retention.ErrNoTopic, ledgerdb.ErrNotFound):
+	case is(ErrNotFound, inbox.ErrNotFound, inboxops.ErrNotPaused, outboxdb.ErrNotFound, outboxdb.ErrNotPaused, progress.ErrNoGroup, privilege.ErrNoRole, retentionops.ErrNoConsumer, retentionops.ErrNoTopic, ledgerdb.ErrNotFound):
 		return codeNotFound
 	case is(ErrConflict, inbox.ErrNotDead, inboxops.ErrNotOpen, inboxops.ErrNotParked, inboxops.ErrCalling, inbox.ErrUnexpectedCount, inbox.ErrReplayHeld, inboxops.ErrNotStopped,
 		inboxops.ErrPaused, job.ErrHalted, inboxops.ErrUnchanged, outbox.ErrConflict, outbox.ErrLeaseHeld, service.ErrInUse,
-		outbox.ErrCarrier, carriers.ErrObstacles, carriers.ErrBrokerStays,
-		outbox.ErrNotParked, outbox.ErrWrongState, outbox.ErrUnexpectedCount, outbox.ErrPaused, outbox.ErrConfirmed, privilege.ErrUnboundRole,
-		ledger.ErrRunning, ledgerdb.ErrLost, ledger.ErrRepairHeld, ledgerdb.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retention.ErrTopicInUse, retention.ErrDifferent, retention.ErrUnpassed,
-		retention.ErrArchiveExists, stuck.ErrEnded):
+		outboxdb.ErrCarrier, carriers.ErrObstacles, carriers.ErrBrokerStays,
+		outboxdb.ErrNotParked, outboxdb.ErrWrongState, outboxdb.ErrUnexpectedCount, outboxdb.ErrPaused, outboxdb.ErrConfirmed, privilege.ErrUnboundRole,
+		ledger.ErrRunning, ledgerdb.ErrLost, ledger.ErrRepairHeld, ledgerdb.ErrRepairLost, ledger.ErrPurged, retention.ErrHeld, retentionops.ErrTopicInUse, retentionops.ErrDifferent, retentionops.ErrUnpassed,
+		retentionops.ErrArchiveExists, stuck.ErrEnded):
 		return codeConflict
 	case is(errUnreachable, driver.ErrBadConn) || connectionLost(err):
 		return codeUnreachable

@@ -16,12 +16,12 @@ import (
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/views/peers"
 	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
-	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -85,7 +85,7 @@ func (c *Config) setDefaults() {
 	c.LongTransaction = cmp.Or(c.LongTransaction, 5*time.Minute)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	c.Publisher.Compression = cmp.Or(c.Publisher.Compression, kafka.CompressionNone)
-	c.Publisher.MaxMessageBytes = cmp.Or(c.Publisher.MaxMessageBytes, kafka.DefaultMaxMessageBytes)
+	c.Publisher.MaxMessageBytes = cmp.Or(c.Publisher.MaxMessageBytes, transport.DefaultMaxMessageBytes)
 }
 
 // Validate checks the fields that come from the user, and names every invalid one.
@@ -198,7 +198,7 @@ var subjects = []subject{
 type examination struct {
 	Services
 	config   Config
-	operator *outbox.Operator
+	operator *outboxdb.Operator
 	reader   outboxdb.Reader
 	admin    *ask.Admin
 	debezium bool // it is the carrier; set by its subject, for the later ones
@@ -217,7 +217,7 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 	if s.DB != nil {
 		e.reader = outboxdb.NewReader(s.DB, c.Schema)
 		var err error
-		if e.operator, err = outbox.NewOperator(s.DB, outbox.OperatorConfig{Schema: c.Schema}); err != nil {
+		if e.operator, err = outboxdb.NewOperator(s.DB, outboxdb.OperatorConfig{Schema: c.Schema}); err != nil {
 			return nil, err
 		}
 	}

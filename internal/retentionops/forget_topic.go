@@ -1,6 +1,7 @@
-package retention
+package retentionops
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -55,11 +56,11 @@ type ForgottenTopic struct {
 //
 // Events that are sent later count as in any other topic, except that they are never kept as KeptUnread. ForgetTopic reads the whole
 // outbox. It returns ErrNoTopic, and unless Override is set, ErrTopicInUse with the counts.
-func (c *Cleaner) ForgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (ForgottenTopic, error) {
+func (o Operator) ForgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (ForgottenTopic, error) {
 	var counted ForgottenTopic
 	err := errors.Join(naming.ValidateTopic(topic), by.Validate())
 	if err == nil {
-		counted, err = postgres.Attend(ctx, func(ctx context.Context) (ForgottenTopic, error) { return c.forgetTopic(ctx, topic, config, by) }, c.db)
+		counted, err = postgres.Attend(ctx, func(ctx context.Context) (ForgottenTopic, error) { return o.forgetTopic(ctx, topic, config, by) }, o.DB)
 	}
 	if err != nil {
 		return counted, fmt.Errorf("retention: forget topic %q: %w", topic, err)
@@ -67,17 +68,17 @@ func (c *Cleaner) ForgetTopic(ctx context.Context, topic string, config ForgetTo
 	return counted, nil
 }
 
-func (c *Cleaner) forgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (counted ForgottenTopic, err error) {
+func (o Operator) forgetTopic(ctx context.Context, topic string, config ForgetTopicConfig, by inbox.By) (counted ForgottenTopic, err error) {
 	// The topic is retired as of the time before the count. So an event that the count does not see stays an ordinary one.
 	var (
 		now        time.Time
 		known      bool
 		redirected pq.Int64Array
 	)
-	if err := postgres.QueryRow(ctx, c.db, c.query(topicFactsSQL), topic).Scan(&now, &known, &redirected); err != nil {
+	if err := postgres.QueryRow(ctx, o.DB, o.Rules.Query(topicFactsSQL), topic).Scan(&now, &known, &redirected); err != nil {
 		return counted, err
 	}
-	if counted, err = c.countTopic(ctx, topic, redirected); err != nil {
+	if counted, err = o.countTopic(ctx, topic, redirected); err != nil {
 		return counted, err
 	}
 	switch {
@@ -88,18 +89,19 @@ func (c *Cleaner) forgetTopic(ctx context.Context, topic string, config ForgetTo
 	case config.DryRun:
 		return counted, nil
 	}
-	_, err = postgres.Exec(ctx, c.db, c.query(topicRetireSQL), topic, now, by.Actor, by.Reason, counted.Events, counted.Unsent, counted.Unconsumed)
+	_, err = postgres.Exec(ctx, o.DB, o.Rules.Query(topicRetireSQL), topic, now, by.Actor, by.Reason, counted.Events, counted.Unsent, counted.Unconsumed)
 	return counted, err
 }
 
 // countTopic judges the topic's events by the rules of a pass, whatever their age.
-func (c *Cleaner) countTopic(ctx context.Context, topic string, redirected pq.Int64Array) (all ForgottenTopic, err error) {
-	statement := c.judging(topicPageSQL, topicCountSQL)
-	for last, rows := (place{shard: -1}), c.span; rows == c.span; {
+func (o Operator) countTopic(ctx context.Context, topic string, redirected pq.Int64Array) (all ForgottenTopic, err error) {
+	statement := o.Rules.Judging(topicPageSQL, topicCountSQL)
+	size := cmp.Or(o.PageSize, defaultPageSize)
+	for shard, position, rows := int16(-1), int64(0), size; rows == size; {
 		var page ForgottenTopic
-		err := untimedTx.Run(ctx, c.db, func(tx *sql.Tx) error {
-			return postgres.QueryRow(ctx, tx, statement, "infinity", "infinity", "infinity", last.shard, last.position, c.span, topic, redirected).
-				Scan(&rows, &last.shard, &last.position, &page.Events, &page.Unsent, &page.Unconsumed)
+		err := UntimedTx.Run(ctx, o.DB, func(tx *sql.Tx) error {
+			return postgres.QueryRow(ctx, tx, statement, "infinity", "infinity", "infinity", shard, position, size, topic, redirected).
+				Scan(&rows, &shard, &position, &page.Events, &page.Unsent, &page.Unconsumed)
 		})
 		if err != nil {
 			return all, err

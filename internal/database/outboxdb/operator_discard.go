@@ -1,4 +1,4 @@
-package outbox
+package outboxdb
 
 import (
 	"context"
@@ -9,9 +9,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/process/backoff"
-	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
 //go:embed sql/operator_discard.sql
@@ -38,13 +36,13 @@ const (
 func (o *Operator) Discard(ctx context.Context, op Operation) ([]Change, error) {
 	pending := map[string]bool{}
 	changes, err := o.operate(ctx, actionDiscard, op, func(t *operatorTarget) error {
-		if t.before.State == engine.StateDiscarded {
+		if t.before.State == stateDiscarded {
 			return fmt.Errorf("%w: it is discarded already", ErrWrongState)
 		}
 		if t.pending {
 			pending[t.before.EventID] = true
 		}
-		t.after.State, t.after.Blocks, t.after.DueAt = engine.StateDiscarded, false, nil
+		t.after.State, t.after.Blocks, t.after.DueAt = stateDiscarded, false, nil
 		return nil
 	})
 	if err != nil || op.DryRun || len(pending) == 0 {
@@ -72,7 +70,7 @@ func (o *Operator) requestDiscards(ctx context.Context, tx *sql.Tx, ids []string
 		return nil
 	}
 	_, err := tx.ExecContext(ctx, o.sql(operatorDiscardSQL), pq.Array(ids))
-	return outboxdb.Explain(err)
+	return Explain(err)
 }
 
 // awaitOwners removes each event from open when it is discarded or sent.
@@ -94,7 +92,7 @@ func (o *Operator) lookAtDiscards(ctx context.Context, open map[string]*Change) 
 	for id := range open {
 		ids = append(ids, id)
 	}
-	discarded, err := o.reader.Parked(ctx, o.db, ids, outboxdb.Filter{State: engine.StateDiscarded, Limit: outboxdb.MaxParked})
+	discarded, err := o.reader.Parked(ctx, o.db, ids, Filter{State: stateDiscarded, Limit: MaxParked})
 	if err != nil {
 		return false, err
 	}

@@ -1,4 +1,4 @@
-package outbox
+package outboxdb
 
 import (
 	"cmp"
@@ -15,7 +15,6 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -25,22 +24,13 @@ var operatorChangeSQL string
 // operatorLockSQL locks parked events until the end of the transaction, in the order in which every operation locks them.
 const operatorLockSQL = `select from {{schema}}.outbox_parked where event_id = any($1::text[]) order by entry for update`
 
-// Operation selects the parked events to change and gives the reason.
+// Operation is outbox.Operation, which describes the fields.
 type Operation struct {
-	// EventIDs names the events, at most 10,000. An event that cannot be changed has an error in its Change. If EventIDs is
-	// nil, Matching selects the events, and those that cannot be changed stay as they are.
 	EventIDs []string
-	Matching ParkedFilter
-
-	// Expect is the number of events that you expect to change. If the number differs, nothing changes and the error is
-	// ErrUnexpectedCount. Nil accepts any number.
-	Expect *int
-
-	// Reason is written to the audit. Edit requires it.
-	Reason string
-
-	// DryRun reports what would happen, without locking or writing anything.
-	DryRun bool
+	Matching Filter
+	Expect   *int
+	Reason   string
+	DryRun   bool
 }
 
 // validate reports every invalid field, and a missing actor.
@@ -52,8 +42,8 @@ func (op Operation) validate(actor string) error {
 	if !postgres.IsText(op.Reason) {
 		errs = append(errs, errors.New("Reason has a NUL byte or invalid UTF-8"))
 	}
-	if len(op.EventIDs) > outboxdb.MaxParked {
-		errs = append(errs, fmt.Errorf("EventIDs are more than %d", outboxdb.MaxParked))
+	if len(op.EventIDs) > MaxParked {
+		errs = append(errs, fmt.Errorf("EventIDs are more than %d", MaxParked))
 	}
 	return errors.Join(errs...)
 }
@@ -72,10 +62,7 @@ type Change struct {
 	Err error
 }
 
-// Difference has the values of one field before and after a change. A nil value means that the field is absent.
-//
-// The fields are state, blocks, due_at, attempts, owner, topic and metadata.KEY. Topic and metadata show the values that are
-// sent. A due_at of "now" means the moment of the change.
+// Difference is outbox.Difference, which describes the fields.
 type Difference struct {
 	Field  string  `json:"field"`
 	Before *string `json:"before"`
@@ -84,8 +71,8 @@ type Difference struct {
 
 // operatorTarget is a parked event before and after an operation.
 type operatorTarget struct {
-	event         outboxdb.Event
-	before, after outboxdb.ParkedEvent
+	event         Event
+	before, after ParkedEvent
 	dueNow        bool
 	pending       bool // it has no parked row, so only its relay can change it
 }
@@ -104,10 +91,10 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 		return nil, err
 	}
 	ids := distinctStorable(op.EventIDs)
-	filter := ParkedFilter{Limit: outboxdb.MaxParked}
+	filter := Filter{Limit: MaxParked}
 	if op.EventIDs == nil {
 		filter = op.Matching
-		filter.Limit = cmp.Or(filter.Limit, outboxdb.MaxParked+1)
+		filter.Limit = cmp.Or(filter.Limit, MaxParked+1)
 		if ids, err = o.matching(ctx, filter); err != nil {
 			return nil, err
 		}
@@ -129,13 +116,13 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 	if op.DryRun {
 		targets, err := decideAll(o.db)
 		if slices.ContainsFunc(targets, func(t operatorTarget) bool { return t.pending }) {
-			err = requireRelays(ctx, o.db, o.config.Schema, "a pending event cannot be discarded")
+			err = RequireRelays(ctx, o.db, o.config.Schema, "a pending event cannot be discarded")
 		}
 		return changes, err
 	}
 	err = readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, o.sql(operatorLockSQL), pq.Array(ids)); err != nil {
-			return outboxdb.Explain(err)
+			return Explain(err)
 		}
 		targets, err := decideAll(tx) // only after locking: the previous holder may have changed the events
 		if err != nil || len(targets) == 0 {
@@ -147,10 +134,10 @@ func (o *Operator) tryOperate(ctx context.Context, action string, op Operation, 
 }
 
 // matching returns the ids of the events that match the filter, without locking them.
-func (o *Operator) matching(ctx context.Context, filter ParkedFilter) ([]string, error) {
-	parked, err := o.reader.Parked(ctx, o.db, nil, outboxdb.Filter(filter))
-	if err == nil && len(parked) > outboxdb.MaxParked {
-		err = fmt.Errorf("more than %d events match: narrow it down, or set a limit", outboxdb.MaxParked)
+func (o *Operator) matching(ctx context.Context, filter Filter) ([]string, error) {
+	parked, err := o.reader.Parked(ctx, o.db, nil, filter)
+	if err == nil && len(parked) > MaxParked {
+		err = fmt.Errorf("more than %d events match: narrow it down, or set a limit", MaxParked)
 	}
 	ids := make([]string, len(parked))
 	for n := range parked {
@@ -162,9 +149,9 @@ func (o *Operator) matching(ctx context.Context, filter ParkedFilter) ([]string,
 // decide reads the events and passes each parked one to the callback, and with pending also the other unsent ones. It returns the
 // events to change, and a Change for every event found.
 func (o *Operator) decide(
-	ctx context.Context, db postgres.Querier, ids []string, filter ParkedFilter, pending bool, decide func(*operatorTarget) error,
+	ctx context.Context, db postgres.Querier, ids []string, filter Filter, pending bool, decide func(*operatorTarget) error,
 ) (targets []operatorTarget, changes []Change, err error) {
-	parked, err := o.reader.Parked(ctx, db, ids, outboxdb.Filter(filter))
+	parked, err := o.reader.Parked(ctx, db, ids, filter)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -201,14 +188,14 @@ func (o *Operator) decide(
 }
 
 // withoutRow describes the events that are neither parked nor sent.
-func withoutRow(parked []outboxdb.ParkedEvent, events map[string]outboxdb.Event) (list []outboxdb.ParkedEvent) {
+func withoutRow(parked []ParkedEvent, events map[string]Event) (list []ParkedEvent) {
 	others := maps.Clone(events)
 	for _, p := range parked {
 		delete(others, p.EventID)
 	}
 	for id, e := range others {
 		if e.Receipt == nil {
-			list = append(list, outboxdb.ParkedEvent{EventID: id, Topic: e.Topic, State: e.State()})
+			list = append(list, ParkedEvent{EventID: id, Topic: e.Topic, State: e.State()})
 		}
 	}
 	return list
@@ -256,7 +243,7 @@ func (o *Operator) change(ctx context.Context, tx *sql.Tx, action, reason string
 	}
 	result, err := tx.ExecContext(ctx, o.sql(operatorChangeSQL), string(list))
 	if err != nil {
-		return outboxdb.Explain(err)
+		return Explain(err)
 	}
 	if changed, err := result.RowsAffected(); err != nil || changed != int64(len(rows)) {
 		return errors.Join(err, fmt.Errorf("%d of %d locked events changed", changed, len(rows)))

@@ -1,0 +1,14 @@
+package outboxdb
+
+const (
+	// DefaultMaxRecordBytes is a little below the 1,048,588 bytes that a Kafka broker accepts by default. The difference leaves
+	// room for the headers of a dead letter.
+	DefaultMaxRecordBytes = 1_000_000
+
+	// DefaultMaxRows is the default of outbox.PublisherConfig.MaxRows. It also limits how many different statements a driver has to
+	// cache.
+	DefaultMaxRows = 100
+)
+
+// MaxColumnLength is the limit, in bytes, for texts that are indexed or shown to people.
+const MaxColumnLength = 255
