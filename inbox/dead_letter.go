@@ -59,7 +59,7 @@ type DeadLetter struct {
 
 	CreatedAt time.Time
 	UpdatedAt time.Time
-	// HandledBefore is always nil here. "millrace trace" shows when an event took effect before a refill.
+	// HandledBefore is always nil here. "millrace event trace" shows when an event took effect before a refill.
 	HandledBefore *time.Time
 
 	// EventType and Tenant come from the headers, as in Filter.

@@ -24,7 +24,7 @@ type Config struct {
 	// underscores, at most 63 bytes, so PostgreSQL keeps the name as it is. Keep your own tables in another schema.
 	Schema string
 
-	// Shards is the number of outbox shards, 1 to postgres.MaxShards. The default is 1. Relays divide the shards among
+	// Shards is the number of outbox shards, 1 to 1024. The default is 1. Relays divide the shards among
 	// themselves, so the number limits how many relays can work at once. Each shard adds a little work to every poll. The first
 	// migration fixes the number. After that, pass the same number or 0.
 	//

@@ -308,7 +308,7 @@ const (
 	aggregateVersionConstraint = "outbox_aggregate_version_key"
 )
 
-// conflictError turns the error of an INSERT into a ConflictError if one of the rows exists already.
+// conflictError turns the error of an INSERT into one that matches ErrConflict if one of the rows exists already.
 func conflictError(err error, part insertion) error {
 	rows := part.rows
 	if postgres.State(err) != postgres.UniqueViolation {
