@@ -5,7 +5,8 @@
 // another system, and its settings name [Policy] and [Isolation]. Without a router, use [NewStore] and [Store.Once]:
 //
 //	store, err := inbox.NewStore(db, inbox.Config{})
-//	outcome, err := store.Once(ctx, event, inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
+//	e := inbox.Event{Consumer: "billing", ID: id, Payload: payload, Delivery: event.Delivery{Topic: "orders"}}
+//	outcome, err := store.Once(ctx, e, inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
 //		return projection.Apply(ctx, tx, order) // commits together with the row, or not at all
 //	})
 //
@@ -15,6 +16,21 @@
 //
 // Keep your business tables in the database of the inbox. Make any other effect idempotent yourself, keyed by consumer and
 // event_id.
+//
+// # Dead letters without a router
+//
+// If the effect returns an error, Once rolls back and leaves no row. Call Once again, or give up with [Store.Bury]:
+//
+//	outcome, err = store.Bury(ctx, e, inbox.Death{Class: inbox.ClassPermanent, LastError: err.Error()}, nil)
+//
+// [Store.Replay] runs no effect, and Once with the same e still returns Duplicate. Take the replayed event from a [Subscriber] of
+// its consumer and topic, and pass its claim to Once:
+//
+//	mark, _ := inbox.ReplayedFromContext(msg.Context())
+//	delivery, _ := event.DeliveryFromContext(msg.Context())
+//	e := inbox.Event{Consumer: mark.Consumer, ID: mark.EventID, Replayed: true, Claim: mark.Claim,
+//		Payload: msg.Payload, Headers: msg.Metadata, Delivery: delivery}
+//	outcome, err := store.Once(msg.Context(), e, inbox.Limits{}, effect) // then ack msg, unless there is an error
 //
 // # For operators
 //

@@ -16,6 +16,7 @@ type Event struct {
 	Delivery    event.Delivery
 	HasDelivery bool
 
+	// Payload and Headers are stored with a parked event or a dead letter, so that a Subscriber can emit it again.
 	Payload []byte
 	Headers map[string]string
 
