@@ -15,6 +15,8 @@ type ConnectorConfig struct {
 	// ssl_max_protocol_version. hostaddr may be one address for one host, and gssencmode may be disable or prefer. sslinline and
 	// sslmode=pqgo-... work only here. Errors never repeat the string or a part of its password.
 	//
+	// Name a host, and give each host of a list its port. NewConnector refuses an address that the two drivers take to different servers.
+	//
 	// Without an sslmode, it requires TLS, unless all hosts are loopback addresses or sockets.
 	//
 	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work

@@ -21,6 +21,8 @@ type pqReading struct {
 	config pq.Config
 	// needsPGX means that lib/pq would miss a protection or a file.
 	needsPGX bool
+	// namesHost tells a socket that the user has named from pgx's default.
+	namesHost bool
 }
 
 // ParsePQ parses a connection string for lib/pq. It fails if the string asks for something that only pgx can do.
@@ -55,6 +57,7 @@ func resolveForPQ(address connstring.Address) (r pqReading, err error) {
 		return pqReading{}, err
 	}
 	files, readable := filesOf(address)
+	r.namesHost = address.HasHost() || os.Getenv("PGHOST") != "" || isSocket(files.Host)
 	if r.config, err = r.translate(files); err != nil {
 		return pqReading{}, err
 	}
@@ -63,6 +66,23 @@ func resolveForPQ(address connstring.Address) (r pqReading, err error) {
 		r.config.SSLMode = pq.SSLMode(mode)
 	}
 	r.needsPGX = !readable || r.exceedsPQ()
+	return r, nil
+}
+
+// resolveUnambiguous is resolveForPQ for NewConnector and the command. Their addresses are often written for lib/pq, so it refuses one
+// which that driver would take to another server.
+func resolveUnambiguous(address connstring.Address) (pqReading, error) {
+	r, err := resolveForPQ(address)
+	if err != nil {
+		return pqReading{}, err
+	}
+	if err := address.OneReading(os.Getenv("PGPORT"), serviceOf(address) != ""); err != nil {
+		return pqReading{}, fmt.Errorf("%w: %w", ErrAddress, err)
+	}
+	if !r.exceedsPQ() && !r.namesHost && !r.hostaddr.IsValid() && isSocket(r.given.Host) {
+		return pqReading{}, fmt.Errorf("%w: it names no host, which means localhost to lib/pq and a socket to pgx: add host=localhost or host=%s",
+			ErrAddress, r.given.Host)
+	}
 	return r, nil
 }
 
@@ -80,6 +100,7 @@ func filesOf(address connstring.Address) (files pq.Config, readable bool) {
 		return cmp.Or(address.Parameter(name), served, os.Getenv(variable))
 	}
 	return pq.Config{
+		Host:    files.Host,
 		SSLCert: choose("sslcert", files.SSLCert, "PGSSLCERT"), SSLKey: choose("sslkey", files.SSLKey, "PGSSLKEY"),
 		SSLRootCert:        choose("sslrootcert", files.SSLRootCert, "PGSSLROOTCERT"),
 		SSLSNI:             address.Parameter("sslsni") == "1" || address.Parameter("sslsni") != "0" && files.SSLSNI,
