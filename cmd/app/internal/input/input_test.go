@@ -77,7 +77,7 @@ func TestOnlyTheNameSaysThatAFileIsPacked(t *testing.T) {
 		"not a JSON object": {"-", packed},
 		"unpacked: gzip":    {"plain.gz", lines},
 		"unpacked: EOF":     {"empty.gz", ""},
-		"unexpected EOF":    {"cut.gz", packed[:len(packed)-4]},
+		"is cut off":        {"cut.gz", packed[:len(packed)-4]},
 	} {
 		_, refused := read(t, c.name, strings.NewReader(c.content))
 		require.ErrorContains(t, refused, cause)

@@ -61,6 +61,8 @@ func (r *Records) Next() (Record, error) {
 	record, err := r.next()
 	if errors.Is(err, io.EOF) && r.inArray {
 		err = errCutOff
+	} else if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("the packed file is cut off: copy it again")
 	}
 	r.ended = err != nil
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, context.Canceled) {
