@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
-	"errors"
 	"fmt"
 	"io"
-	"math/bits"
 	"os"
 	"path/filepath"
 	"strings"
@@ -30,37 +28,7 @@ func Text(name string, source io.Reader) (_ *bufio.Reader, err error) {
 			return nil, fmt.Errorf("the name ends in .gz, but the file cannot be unpacked: %s", err) //nolint:errorlint // its io.EOF is no ordinary end
 		}
 	}
-	return bufio.NewReaderSize(transform.NewReader(&wholeCharacters{Reader: source}, unicode.BOMOverride(transform.Nop)), bufferSize), nil
-}
-
-// wholeCharacters fails at half a character of UTF-16. The decoder would write U+FFFD, and so change data silently.
-type wholeCharacters struct {
-	io.Reader
-	count         int
-	mark, last    uint16 // the first and the latest two bytes
-	wantsLastHalf bool
-}
-
-func (w *wholeCharacters) Read(p []byte) (int, error) {
-	n, err := w.Reader.Read(p)
-	for i := 0; i < n && (w.count < 2 || w.mark == 0xfeff || w.mark == 0xfffe); i++ {
-		w.last = w.last<<8 | uint16(p[i])
-		if w.count++; w.count == 2 {
-			w.mark = w.last
-		}
-		if w.count%2 == 1 || w.count == 2 {
-			continue
-		}
-		unit := w.last
-		if w.mark == 0xfffe {
-			unit = bits.ReverseBytes16(unit)
-		}
-		if isLastHalf := unit&0xfc00 == 0xdc00; isLastHalf != w.wantsLastHalf {
-			return i, errors.New("the file has half a character of UTF-16: remove it, or write the whole character")
-		}
-		w.wantsLastHalf = unit&0xfc00 == 0xd800
-	}
-	return n, err
+	return bufio.NewReaderSize(transform.NewReader(source, unicode.BOMOverride(transform.Nop)), bufferSize), nil
 }
 
 // ReadAll reads to the end, but stops with an error after limit bytes.
