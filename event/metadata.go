@@ -38,10 +38,6 @@ const (
 	TimeKey = "event_time"
 	// OriginalIDKey is set on a dead letter. It holds the event_id of the failed event.
 	OriginalIDKey = "original_event_id"
-	// OtherHeadersKey keeps the Kafka headers of a parked event or dead letter that do not fit into metadata. If a header's name
-	// repeats, it keeps all values but the last. It also keeps the headers that were lost because the record could not be decoded. It
-	// is a JSON array of {"name", "value"} in the record's order. A name or value that is not text is {"base64": ...}.
-	OtherHeadersKey = "other_headers"
 	// CorrectsIDKey is set on an event that an operator has created to replace a faulty one. It holds the event_id of the replaced
 	// event.
 	CorrectsIDKey = "corrects_event_id"

@@ -19,8 +19,8 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
-// ErrInvalidCloudEvent means that a CloudEvent breaks the specification. It is permanent when it comes from reading a message.
-var ErrInvalidCloudEvent = errors.New("invalid CloudEvent")
+// errInvalidCloudEvent means that a CloudEvent breaks the specification. It is permanent when it comes from reading a message.
+var errInvalidCloudEvent = errors.New("invalid CloudEvent")
 
 const specVersion = "1.0"
 
@@ -66,23 +66,23 @@ func NewCloudEvent(msg *message.Message, source string) CloudEvent {
 	return c
 }
 
-// Validate returns an error that names every attribute that cannot be written. The error matches ErrInvalidCloudEvent.
+// Validate returns an error that names every attribute that cannot be written.
 func (c CloudEvent) Validate() error {
 	errs := []error{c.required()}
 	attributes := c.attributes()
 	attributes["datacontenttype"] = c.DataContentType
 	for name, value := range attributes {
 		if !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
-			errs = append(errs, fmt.Errorf("%w: %s is not valid UTF-8 without control characters", ErrInvalidCloudEvent, name))
+			errs = append(errs, fmt.Errorf("%w: %s is not valid UTF-8 without control characters", errInvalidCloudEvent, name))
 		}
 	}
 	for name := range c.Extensions {
 		if reserved(name) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") != "" || name == "" {
-			errs = append(errs, fmt.Errorf("%w: %q cannot be the name of an extension", ErrInvalidCloudEvent, name))
+			errs = append(errs, fmt.Errorf("%w: %q cannot be the name of an extension", errInvalidCloudEvent, name))
 		}
 	}
 	if c.Time.Year() < 0 || c.Time.Year() > 9999 {
-		errs = append(errs, fmt.Errorf("%w: time is out of range", ErrInvalidCloudEvent))
+		errs = append(errs, fmt.Errorf("%w: time is out of range", errInvalidCloudEvent))
 	}
 	return errors.Join(errs...)
 }
@@ -120,12 +120,12 @@ func CloudEvents(h message.HandlerFunc) message.HandlerFunc {
 
 // CloudEventData is middleware that gives the handler a copy of the message with the CloudEvent's data as payload, in either
 // mode. Put it after middleware.Dedup and before Upcasters.Middleware. It does not change other messages. An invalid CloudEvent
-// fails permanently with ErrInvalidCloudEvent.
+// fails permanently.
 func CloudEventData(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		c, err := ReadCloudEvent(msg)
+		c, err := readCloudEvent(msg)
 		switch {
-		case errors.Is(err, ErrNoCloudEvent):
+		case errors.Is(err, errNoCloudEvent):
 			return h(msg)
 		case err != nil:
 			return nil, err
@@ -172,11 +172,11 @@ func (c CloudEvent) required() error {
 	var errs []error
 	for name, value := range map[string]string{"id": c.ID, "source": c.Source, "type": c.Type} {
 		if value == "" {
-			errs = append(errs, fmt.Errorf("%w: %s is missing", ErrInvalidCloudEvent, name))
+			errs = append(errs, fmt.Errorf("%w: %s is missing", errInvalidCloudEvent, name))
 		}
 	}
 	if _, err := url.Parse(c.Source); err != nil || strings.ContainsFunc(c.Source, unicode.IsSpace) {
-		errs = append(errs, fmt.Errorf("%w: source is not a URI reference", ErrInvalidCloudEvent))
+		errs = append(errs, fmt.Errorf("%w: source is not a URI reference", errInvalidCloudEvent))
 	}
 	return errors.Join(errs...)
 }
@@ -222,12 +222,12 @@ func (c *CloudEvent) set(name, value string) error {
 		c.DataSchema = value
 	case "specversion":
 		if value != specVersion {
-			return fmt.Errorf("%w: specversion is %q, but only %q is supported", ErrInvalidCloudEvent, value, specVersion)
+			return fmt.Errorf("%w: specversion is %q, but only %q is supported", errInvalidCloudEvent, value, specVersion)
 		}
 	case "time":
 		at, err := time.Parse(time.RFC3339, value)
 		if err != nil {
-			return fmt.Errorf("%w: time is not in RFC 3339", ErrInvalidCloudEvent)
+			return fmt.Errorf("%w: time is not in RFC 3339", errInvalidCloudEvent)
 		}
 		c.Time = at
 	default:

@@ -24,19 +24,19 @@ const (
 	structuredType = "application/cloudevents+json"
 )
 
-// ErrNoCloudEvent says that a message is not marked as a CloudEvent.
-var ErrNoCloudEvent = errors.New("message is no CloudEvent")
+// errNoCloudEvent says that a message is not marked as a CloudEvent.
+var errNoCloudEvent = errors.New("message is no CloudEvent")
 
-// ReadCloudEvent reads a CloudEvent from a Kafka message. If the header content-type is application/cloudevents+json, it reads
+// readCloudEvent reads a CloudEvent from a Kafka message. If the header content-type is application/cloudevents+json, it reads
 // structured mode. Otherwise it reads binary mode: headers such as ce_id and ce_source, with the data as payload. The data is
 // returned byte for byte.
 //
-// It returns ErrNoCloudEvent for an ordinary message. It returns the permanent ErrInvalidCloudEvent for an invalid CloudEvent, an
+// It returns errNoCloudEvent for an ordinary message. It returns the permanent errInvalidCloudEvent for an invalid CloudEvent, an
 // unknown format or an unknown version of the specification. Errors never quote the data.
-func ReadCloudEvent(msg *message.Message) (CloudEvent, error) {
-	c, err := readCloudEvent(msg)
+func readCloudEvent(msg *message.Message) (CloudEvent, error) {
+	c, err := readEitherMode(msg)
 	switch {
-	case errors.Is(err, ErrNoCloudEvent):
+	case errors.Is(err, errNoCloudEvent):
 		return CloudEvent{}, fmt.Errorf("handlers: %w", err)
 	case err != nil:
 		return CloudEvent{}, event.Permanent(fmt.Errorf("handlers: %w", err))
@@ -44,17 +44,17 @@ func ReadCloudEvent(msg *message.Message) (CloudEvent, error) {
 	return c, nil
 }
 
-func readCloudEvent(msg *message.Message) (CloudEvent, error) {
+func readEitherMode(msg *message.Message) (CloudEvent, error) {
 	mediaType := mediaTypeOf(msg.Metadata[contentTypeKey])
 	switch _, binary := msg.Metadata[attributeKey+"specversion"]; {
 	case mediaType == structuredType:
 		return readStructured(msg.Payload)
 	case strings.HasPrefix(mediaType, "application/cloudevents"):
-		return CloudEvent{}, fmt.Errorf("%w: its format is %s, but this program reads only %s", ErrInvalidCloudEvent, mediaType, structuredType)
+		return CloudEvent{}, fmt.Errorf("%w: its format is %s, but this program reads only %s", errInvalidCloudEvent, mediaType, structuredType)
 	case binary:
 		return readBinary(msg)
 	}
-	return CloudEvent{}, ErrNoCloudEvent
+	return CloudEvent{}, errNoCloudEvent
 }
 
 func mediaTypeOf(contentType string) string {
@@ -79,14 +79,14 @@ func readBinary(msg *message.Message) (CloudEvent, error) {
 func readStructured(payload []byte) (CloudEvent, error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(payload, &members); err != nil {
-		return CloudEvent{}, fmt.Errorf("%w: %s", ErrInvalidCloudEvent, place(err, nil))
+		return CloudEvent{}, fmt.Errorf("%w: %s", errInvalidCloudEvent, place(err, nil))
 	}
 	c := CloudEvent{Extensions: map[string]string{}}
 	data, encoded := members["data"], members["data_base64"]
 	delete(members, "data")
 	delete(members, "data_base64")
 	if _, ok := members["specversion"]; !ok {
-		return CloudEvent{}, fmt.Errorf("%w: specversion is missing", ErrInvalidCloudEvent)
+		return CloudEvent{}, fmt.Errorf("%w: specversion is missing", errInvalidCloudEvent)
 	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		value, ok, err := attribute(members[name])
@@ -94,7 +94,7 @@ func readStructured(payload []byte) (CloudEvent, error) {
 			err = c.set(name, value)
 		}
 		if err != nil {
-			return CloudEvent{}, fmt.Errorf("%w: attribute %q: %w", ErrInvalidCloudEvent, name, err)
+			return CloudEvent{}, fmt.Errorf("%w: attribute %q: %w", errInvalidCloudEvent, name, err)
 		}
 	}
 	if err := c.setData(data, encoded); err != nil {
@@ -123,15 +123,15 @@ func attribute(raw json.RawMessage) (value string, ok bool, err error) {
 func (c *CloudEvent) setData(data, encoded json.RawMessage) error {
 	switch {
 	case data != nil && encoded != nil:
-		return fmt.Errorf("%w: it has both data and data_base64", ErrInvalidCloudEvent)
+		return fmt.Errorf("%w: it has both data and data_base64", errInvalidCloudEvent)
 	case encoded != nil:
 		if err := json.Unmarshal(encoded, &c.Data); err != nil {
-			return fmt.Errorf("%w: data_base64 is not base64", ErrInvalidCloudEvent)
+			return fmt.Errorf("%w: data_base64 is not base64", errInvalidCloudEvent)
 		}
 	case data != nil && data[0] == '"' && !isJSON(c.DataContentType):
 		var text string
 		if err := json.Unmarshal(data, &text); err != nil {
-			return fmt.Errorf("%w: data: %s", ErrInvalidCloudEvent, place(err, nil))
+			return fmt.Errorf("%w: data: %s", errInvalidCloudEvent, place(err, nil))
 		}
 		c.Data = []byte(text)
 	case data != nil:
@@ -146,33 +146,16 @@ func isJSON(contentType string) bool {
 	return contentType == "" || strings.HasSuffix(mediaType, "/json") || strings.HasSuffix(mediaType, "+json")
 }
 
-// WriteBinary writes c into msg in binary mode. The attributes become metadata, and therefore Kafka headers. The data becomes the
-// payload, and other metadata is kept. If c is invalid, WriteBinary returns ErrInvalidCloudEvent and does not change msg.
-func (c CloudEvent) WriteBinary(msg *message.Message) error {
-	if err := c.Validate(); err != nil {
-		return fmt.Errorf("handlers: %w", err)
-	}
-	unmark(msg)
-	for name, value := range c.attributes() {
-		msg.Metadata[attributeKey+name] = value
-	}
-	if c.DataContentType != "" {
-		msg.Metadata[contentTypeKey] = c.DataContentType
-	}
-	msg.Payload = c.Data
-	return nil
-}
-
 // WriteStructured writes c into msg in structured mode. The payload becomes a JSON document with attributes and data, and other
 // metadata is kept. Valid JSON data with a JSON content type is embedded directly; other data is written in base64. If c is
-// invalid, WriteStructured returns ErrInvalidCloudEvent and does not change msg.
+// invalid, WriteStructured returns an error and does not change msg.
 func (c CloudEvent) WriteStructured(msg *message.Message) error {
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("handlers: %w", err)
 	}
 	document, err := c.document()
 	if err != nil {
-		return fmt.Errorf("handlers: %w: %w", ErrInvalidCloudEvent, err)
+		return fmt.Errorf("handlers: %w: %w", errInvalidCloudEvent, err)
 	}
 	unmark(msg)
 	msg.Metadata[contentTypeKey] = structuredType + "; charset=UTF-8"

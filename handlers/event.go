@@ -205,12 +205,12 @@ func (e Event[T]) decode(msg *message.Message) (value T, err error) {
 	return value, nil
 }
 
-// errNoEvent matches ErrNoTx. That error's remedy does not help here, because a Watermill handler has its transaction already.
+// errNoEvent matches event.ErrNoTx. That error's remedy does not help here, because a Watermill handler has its transaction already.
 var errNoEvent = sentinel.New(sentinel.NoTx, "handlers: this is not the context of a handler of this package: "+
 	"pass on that context, or call event.Parse(msg) in a Watermill handler")
 
 // EventFromContext describes the event that a handler of this package is handling: its id, its aggregate's version, its tenant, the
-// time when it was written. Outside a handler it returns the zero value and ErrNoTx. For invalid metadata it returns the error of
+// time when it was written. Outside a handler it returns the zero value and event.ErrNoTx. For invalid metadata it returns the error of
 // event.Parse, as a permanent error.
 //
 // For an event of event.New, Time is when its id was generated, in whole milliseconds. Time is zero if neither the metadata nor the

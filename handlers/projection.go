@@ -82,7 +82,7 @@ func (p Projection) Apply(
 	if err := p.check(p.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: projection: %w", err)
 	}
-	n, err := txcontext.ChangeRows(ctx, tx, ErrNoTx, p.query(advanceSQL), append([]any{version}, key...)...)
+	n, err := txcontext.ChangeRows(ctx, tx, errNoTx, p.query(advanceSQL), append([]any{version}, key...)...)
 	if err != nil {
 		return false, fmt.Errorf("handlers: projection %s: %w", p.Table, err)
 	}

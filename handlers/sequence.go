@@ -66,7 +66,7 @@ func (s Sequence) Apply(
 	if err := s.Projection.check(s.Validate(), key, version); err != nil {
 		return false, fmt.Errorf("handlers: sequence: %w", err)
 	}
-	last, err := txcontext.QueryNumber(ctx, tx, ErrNoTx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...)...)
+	last, err := txcontext.QueryNumber(ctx, tx, errNoTx, s.Projection.query(lockVersionSQL), append([]any{int64(0)}, key...)...)
 	if err != nil {
 		return false, fmt.Errorf("handlers: sequence %s: %w", s.Projection.Table, err)
 	}
@@ -84,7 +84,7 @@ func (s Sequence) Apply(
 
 // bridge applies the policy and returns the projection's resulting version.
 func (s Sequence) bridge(ctx context.Context, tx *sql.Tx, gap Gap) (last int64, err error) {
-	switch skipped, err := unapplied.All(ctx, tx, ErrNoTx, gap.Last+1, gap.Version-1); {
+	switch skipped, err := unapplied.All(ctx, tx, errNoTx, gap.Last+1, gap.Version-1); {
 	case err != nil:
 		return 0, fmt.Errorf("handlers: sequence %s: %w", s.Projection.Table, err)
 	case skipped:

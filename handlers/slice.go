@@ -91,7 +91,7 @@ func sliceOfOne(sliced *route.Slice) message.NoPublishHandlerFunc {
 		ctx := msg.Context()
 		tx, ok := event.TxFromContext(ctx)
 		if !ok {
-			return fmt.Errorf("handlers: %w", ErrNoTx)
+			return fmt.Errorf("handlers: %w", errNoTx)
 		}
 		item, err := sliced.Decode(msg)
 		if err != nil {

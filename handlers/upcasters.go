@@ -17,10 +17,10 @@ var (
 	// knows the version, then replay the event. If another live process of the consumer knows the version, packages router and
 	// pipeline park the event for that process instead.
 	ErrNewerVersion = errors.New("event_version is newer than this handler knows")
-	// ErrNoUpcaster means that the upcaster from one version to the next is missing. It is permanent.
-	ErrNoUpcaster = errors.New("upcaster is missing")
-	// ErrUpcast says that an upcaster failed. It is permanent, as the same bytes would fail again.
-	ErrUpcast = errors.New("payload cannot be upcast")
+	// errNoUpcaster means that the upcaster from one version to the next is missing. It is permanent.
+	errNoUpcaster = errors.New("upcaster is missing")
+	// errUpcast says that an upcaster failed. It is permanent, as the same bytes would fail again.
+	errUpcast = errors.New("payload cannot be upcast")
 )
 
 // Upcasters converts old payload versions to the current version, so your handler needs to know only one. The zero value is ready
@@ -84,7 +84,7 @@ func (u *Upcasters) Validate() error { return errors.Join(u.errs...) }
 // dead-lettered and replayed events keep their published payload, and each attempt upcasts it again.
 //
 // Put Middleware after middleware.Dedup, which must compare the payloads as delivered. Without a transaction it fails with
-// ErrNoTx. If Validate fails, every message fails with an infrastructure error. ErrNewerVersion, ErrNoUpcaster and ErrUpcast are
+// event.ErrNoTx. If Validate fails, every message fails with an infrastructure error. ErrNewerVersion and a missing or failed upcaster are
 // permanent. An invalid event_version fails permanently with event.ErrInvalid.
 func (u *Upcasters) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
@@ -92,7 +92,7 @@ func (u *Upcasters) Middleware(h message.HandlerFunc) message.HandlerFunc {
 			return nil, fmt.Errorf("handlers: upcasters: %w: %w", inbox.ErrInfrastructure, err)
 		}
 		if _, ok := event.TxFromContext(msg.Context()); !ok {
-			return nil, fmt.Errorf("handlers: upcasters: %w", ErrNoTx)
+			return nil, fmt.Errorf("handlers: upcasters: %w", errNoTx)
 		}
 		if msg.Payload == nil {
 			return h(msg)
@@ -101,7 +101,7 @@ func (u *Upcasters) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		if err != nil {
 			return nil, err
 		}
-		payload, current, err := u.Upcast(msg.Metadata[event.TypeKey], version, msg.Payload)
+		payload, current, err := u.toCurrent(msg.Metadata[event.TypeKey], version, msg.Payload)
 		if err != nil {
 			return nil, err
 		}
@@ -115,9 +115,9 @@ func (u *Upcasters) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// Upcast converts a payload to the current version and also returns that version. It can fail permanently with ErrNewerVersion,
-// ErrNoUpcaster or ErrUpcast.
-func (u *Upcasters) Upcast(eventType string, version int, payload []byte) (upcasted []byte, current int, err error) {
+// toCurrent converts a payload to the current version and also returns that version. It can fail permanently with ErrNewerVersion,
+// errNoUpcaster or errUpcast.
+func (u *Upcasters) toCurrent(eventType string, version int, payload []byte) (upcasted []byte, current int, err error) {
 	current = max(u.current[eventType], 1)
 	if version > current {
 		return nil, 0, event.Permanent(fmt.Errorf("handlers: %w: %q has version %d, known up to %d: deploy a newer handler and replay the event, or call Upcasters.Current",
@@ -143,10 +143,10 @@ func convert(eventType string, version, current int, payload []byte, stepFrom fu
 		step := stepFrom(from)
 		if step == nil {
 			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d, on the way from %d to %d",
-				ErrNoUpcaster, eventType, from, from+1, version, current))
+				errNoUpcaster, eventType, from, from+1, version, current))
 		}
 		if payload, err = step(payload); err != nil {
-			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", ErrUpcast, eventType, from, from+1, withoutContent(err, nil)))
+			return nil, event.Permanent(fmt.Errorf("handlers: %w: %q from version %d to %d: %w", errUpcast, eventType, from, from+1, withoutContent(err, nil)))
 		}
 	}
 	return payload, nil

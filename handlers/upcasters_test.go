@@ -125,7 +125,7 @@ func TestUpcastersThatCannotWorkGiveNoEventUp(t *testing.T) {
 	require.True(t, inbox.IsInfrastructure(err))
 
 	_, err = orderUpcasters().Middleware(nil)(event.New("order.paid", []byte("1")))
-	require.ErrorIs(t, err, handlers.ErrNoTx, "outside Dedup it would change what Dedup compares")
+	require.ErrorIs(t, err, event.ErrNoTx, "outside Dedup it would change what Dedup compares")
 	require.False(t, event.IsPermanent(err))
 }
 

@@ -35,7 +35,7 @@ type Filter struct {
 	Topic      string
 	EventID    string
 	ErrorClass string
-	// Fingerprint selects events that failed in the same way. NoFingerprint selects events without a fingerprint.
+	// Fingerprint selects events that failed in the same way. "none" selects events without a fingerprint.
 	Fingerprint string
 	Owner       string
 	// Since selects events that last became dead, parked or blocked at this time or later.
@@ -65,9 +65,6 @@ func (f Filter) Validate() error { return inboxops.Filter(f).Validate() }
 
 // StateWaiting is a value of Filter.State that selects both parked and blocked events. No row has this state.
 const StateWaiting = "waiting"
-
-// NoFingerprint stands for the fingerprint of a dead letter that was stored without one.
-const NoFingerprint = "none"
 
 // Cursor is the type of Filter.After, which a replay ignores.
 type Cursor = struct {

@@ -29,7 +29,7 @@ import (
 //
 // A nil payload is a null value, and an empty payload is a value of length 0, in both directions. A missing key and an empty key
 // differ in the same way. If several headers have the same name, the last one is used. A dead letter keeps the
-// others under event.OtherHeadersKey.
+// others under the key other_headers.
 //
 // The UUID and metadata of a message from Subscriber are parts of one string. If you keep a value, copy it with strings.Clone.
 // Otherwise all headers stay in memory.
@@ -253,7 +253,7 @@ func withOtherHeaders(ctx context.Context, record *kgo.Record, msg *message.Mess
 	return header.WithOthers(ctx, otherHeaders(record, msg.Metadata, d.Undecodable != nil))
 }
 
-// otherHeaders returns the value of event.OtherHeadersKey for a record, or "" if the metadata has lost no header.
+// otherHeaders returns the value of header.OtherHeadersKey for a record, or "" if the metadata has lost no header.
 func otherHeaders(record *kgo.Record, metadata message.Metadata, undecodable bool) string {
 	if !undecodable && !mayRepeat(record.Headers) {
 		return ""
@@ -272,8 +272,8 @@ func otherHeaders(record *kgo.Record, metadata message.Metadata, undecodable boo
 	if others == nil {
 		return ""
 	}
-	if earlier, ok := metadata[event.OtherHeadersKey]; ok { // the result takes its place
-		others = append(others, map[string]any{"name": event.OtherHeadersKey, "value": textOrBase64([]byte(earlier))})
+	if earlier, ok := metadata[header.OtherHeadersKey]; ok { // the result takes its place
+		others = append(others, map[string]any{"name": header.OtherHeadersKey, "value": textOrBase64([]byte(earlier))})
 	}
 	encoded, _ := json.Marshal(others) // strings and bytes always encode
 	return string(encoded)

@@ -21,8 +21,8 @@ import (
 // defaultMaxDelay is the longest delay unless Faults.MaxDelay says otherwise.
 const defaultMaxDelay = 100 * time.Millisecond
 
-// ErrInjected is wrapped by every error that Faults injects.
-var ErrInjected = errors.New("lab: injected")
+// errInjected is wrapped by every error that Faults injects.
+var errInjected = errors.New("lab: injected")
 
 // crashCode is the exit status of a process that got SIGKILL, as a shell reports it.
 const crashCode = 137
@@ -166,7 +166,7 @@ func (t throw) pause(ctx context.Context) error {
 // long is how long this message may wait.
 func (t throw) long() time.Duration { return time.Duration(t.at[length] * float64(t.MaxDelay)) }
 
-func (t throw) err(what string) error { return fmt.Errorf("%w: %s of %s", ErrInjected, what, t.id) }
+func (t throw) err(what string) error { return fmt.Errorf("%w: %s of %s", errInjected, what, t.id) }
 
 func wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)

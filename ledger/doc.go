@@ -2,7 +2,7 @@
 // running during the check.
 //
 // A service with the upkeep of package pipeline needs at most [Config]. To run a check yourself, you need [New], [Ledger.Run] and
-// [Report]. [SQLSource] and [SQLTarget] add your own tables to it.
+// [Report]. [SQLSource] and [Target] add your own tables to it.
 //
 //	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: brokers}}, logger)
 //	report, err := l.Run(ctx)

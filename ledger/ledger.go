@@ -195,8 +195,8 @@ func (c Config) Validate() error {
 			bad("Targets: %q: the name is empty or taken, or the consumer or the aggregate type is missing", t.Name())
 		}
 		names[t.Name()] = true
-		if query, ok := t.(SQLTarget); ok && (query.Query == "" || query.DB == nil) {
-			bad("Targets: %q has no Query or no DB", t.Name())
+		if query, ok := t.(queryTarget); ok && query.SQL() == "" {
+			bad("Targets: %q has no Query", t.Name())
 		}
 	}
 	names = map[string]bool{}

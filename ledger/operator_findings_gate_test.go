@@ -13,6 +13,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/internal/views/sqltarget"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -206,7 +207,7 @@ func TestAProjectionMayWriteIdentifiersInItsOwnWay(t *testing.T) {
 	s.settled()
 	s.exec(`create table by_uuid as select id::uuid, version from projection`)
 	config := s.bare()
-	config.Targets = []ledger.Target{ledger.SQLTarget{TargetName: "u", ConsumerName: "projector", Type: "order", DB: s.db, Query: `select id, version from by_uuid`}}
+	config.Targets = []ledger.Target{sqltarget.Target{TargetName: "u", ConsumerName: "projector", Type: "order", DB: s.db, Query: `select id, version from by_uuid`}}
 	require.Empty(t, found(s.run(config)))
 }
 

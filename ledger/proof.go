@@ -183,8 +183,8 @@ func definition(of any) string {
 	switch of := of.(type) {
 	case SQLSource:
 		parts = append(parts, of.Query)
-	case SQLTarget:
-		parts = append(parts, of.Query)
+	case queryTarget:
+		parts = append(parts, of.SQL())
 	}
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", parts)))
 }

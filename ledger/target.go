@@ -10,7 +10,6 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -28,40 +27,13 @@ type Target interface {
 	Versions(ctx context.Context, aggregateIDs []string) ([]Version, error)
 }
 
+// queryTarget is a Target of the command's plan.
+type queryTarget interface{ SQL() string }
+
 // Version is the version of one aggregate that a projection has reached.
 type Version struct {
 	AggregateID string
 	Version     int64
-}
-
-// SQLTarget is a Target that is a query.
-type SQLTarget struct {
-	// TargetName, ConsumerName and Type are the results of Name, Consumer and AggregateType.
-	TargetName   string
-	ConsumerName string
-	Type         string
-	// Query selects id and version, without parameters. Index id, because rows are looked up by it.
-	Query string
-	// DB runs the query. Use the database that the handler writes to, not a replica.
-	DB *sql.DB
-}
-
-var _ Target = SQLTarget{}
-
-// Name is TargetName.
-func (t SQLTarget) Name() string { return t.TargetName }
-
-// Consumer is ConsumerName.
-func (t SQLTarget) Consumer() string { return t.ConsumerName }
-
-// AggregateType is Type.
-func (t SQLTarget) AggregateType() string { return t.Type }
-
-// Versions runs the query.
-func (t SQLTarget) Versions(ctx context.Context, aggregateIDs []string) ([]Version, error) {
-	return postgres.Collect(ctx, t.DB, func(v *Version) []any { return []any{&v.AggregateID, &v.Version} },
-		// Return the ids as they were passed, because PostgreSQL may print a uuid or a number differently.
-		"select ($2::text[])[array_position($1, p.id)], p.version from ("+t.Query+") p where p.id = any($1)", pq.Array(aggregateIDs), pq.Array(aggregateIDs))
 }
 
 var (

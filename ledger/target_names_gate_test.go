@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/views/sqltarget"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -24,7 +25,7 @@ func TestATargetWithAMisspeltNameIsWarnedOf(t *testing.T) {
 		{"projector", "orders"}:  `the database does not know the aggregate type "orders": check its spelling. Did you mean "order"?`,
 	} {
 		config, log := s.bare(), watermill.NewCaptureLogger()
-		config.Targets = []ledger.Target{ledger.SQLTarget{
+		config.Targets = []ledger.Target{sqltarget.Target{
 			TargetName: "balance", ConsumerName: names[0], Type: names[1], DB: s.db, Query: `select id, version from projection`,
 		}}
 		l, err := ledger.New(s.db, config, log)

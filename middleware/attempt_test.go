@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/middleware"
 )
 
@@ -78,7 +79,7 @@ func TestAnOutageSpendsNoAttempt(t *testing.T) {
 
 func TestEachRetryIsToldOfWithTheClassOfTheFailureBeforeIt(t *testing.T) {
 	failures := []error{
-		errFailed, &net.OpError{Op: "read", Err: errors.New("reset")}, &middleware.PanicError{Value: "x"}, middleware.ErrTimeout, event.Permanent(errFailed),
+		errFailed, &net.OpError{Op: "read", Err: errors.New("reset")}, &delivery.PanicError{Value: "x"}, middleware.ErrTimeout, event.Permanent(errFailed),
 	}
 	attempts := 0
 	var told []string
@@ -144,7 +145,7 @@ func TestRecovererSurvivesEveryWayOfNotReturning(t *testing.T) {
 				misbehave()
 				return []*message.Message{msg}, nil
 			})(message.NewMessage("", nil))
-			var panicked *middleware.PanicError
+			var panicked *delivery.PanicError
 			require.ErrorAs(t, err, &panicked)
 			require.Contains(t, string(panicked.Stack), "attempt_test.go")
 			require.Nil(t, produced)

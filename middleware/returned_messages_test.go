@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -137,10 +138,10 @@ func TestReturnedMessagesWithoutAnOutboxAreRefusedNotLost(t *testing.T) {
 		return []*message.Message{event.New("invoice.due", nil)}, write(msg)
 	}
 	_, err := middleware.Dedup{DB: r.db, Consumer: "projection"}.Middleware(handler)(event.New("order.paid", nil))
-	require.ErrorIs(t, err, middleware.ErrNoOutbox)
+	require.ErrorIs(t, err, delivery.ErrNoOutbox)
 	require.True(t, event.IsPermanent(err))
 	_, err = middleware.Dedup{DB: r.db, Consumer: "projection", Outbox: r.outbox}.Middleware(handler)(event.New("order.paid", nil))
-	require.ErrorIs(t, err, middleware.ErrNoOutboxTopic)
+	require.ErrorIs(t, err, delivery.ErrNoOutboxTopic)
 	require.Zero(testkit.Promise(t), r.effects())
 }
 

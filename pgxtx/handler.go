@@ -17,8 +17,8 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
-// ErrNotPGX means that the context's transaction can only be used through database/sql.
-var ErrNotPGX = errors.New("the transaction is not one of pgx")
+// errNotPGX means that the context's transaction can only be used through database/sql.
+var errNotPGX = errors.New("the transaction is not one of pgx")
 
 var (
 	errCommit  = errors.New("pgxtx: a handler must not call Commit: return nil to commit, or call Begin for a savepoint")
@@ -40,7 +40,7 @@ func Handler[T any](handle func(ctx context.Context, tx pgx.Tx, e T) error) func
 }
 
 // FromContext returns the transaction that ctx carries: that of Join or ContextWithTx, or a handler's under middleware.Dedup. It
-// returns event.ErrNoTx if there is none. It returns ErrNotPGX if the consumer's *sql.DB uses another driver.
+// returns event.ErrNoTx if there is none. It also fails if the consumer's *sql.DB uses another driver.
 //
 // A handler's transaction also writes the event's inbox row. You can use it in turns with the *sql.Tx of event.TxFromContext.
 // It differs from other pgx transactions in these ways:
@@ -69,7 +69,7 @@ func asPGX(c txcontext.Tx) (pgx.Tx, error) {
 	case !c.Exists():
 		return nil, fmt.Errorf("%w in this context: pass on the context of your handler or of pgxtx.Join", event.ErrNoTx)
 	case c.Conn == nil:
-		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Join", ErrNotPGX)
+		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Join", errNotPGX)
 	}
 	t := &handlerTx{Tx: closedTx, inbox: c}
 	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {

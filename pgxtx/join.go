@@ -82,7 +82,7 @@ func findTx(ctx context.Context, db Beginner) (target nesting.Target, tx pgx.Tx,
 	}
 	if target.Tx.Native == nil && target.Tx.Conn == nil {
 		return target, nil, fmt.Errorf("%w: %w: begin the outermost transaction with pgxtx.Join, or with outbox.JoinTx on the *sql.DB of pgxtx.OpenDB",
-			nesting.ErrCannotJoin, ErrNotPGX)
+			nesting.ErrCannotJoin, errNotPGX)
 	}
 	if tx, err = asPGX(target.Tx); err != nil {
 		return target, nil, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -22,7 +23,7 @@ func TestADeadLetterKeepsEveryHeader(t *testing.T) {
 		ConsumeOnly: true, OnDisposed: func(_ string, msg *message.Message, _ inbox.Disposition) { dead <- msg.Metadata[event.IDKey] },
 	})
 	require.NoError(t, p.Handle(topic, topic, func(msg *message.Message) error {
-		return event.Permanent(errors.New("saw " + msg.Metadata["hop"] + msg.Metadata[event.OtherHeadersKey]))
+		return event.Permanent(errors.New("saw " + msg.Metadata["hop"] + msg.Metadata[header.OtherHeadersKey]))
 	}))
 	started(t.Context(), t, p)
 	store, err := inbox.NewStore(db, inbox.Config{})
@@ -35,7 +36,7 @@ func TestADeadLetterKeepsEveryHeader(t *testing.T) {
 		testkit.Produce(t, record)
 		d, err := store.Show(t.Context(), topic, next(t, dead))
 		require.NoError(t, err)
-		require.JSONEq(t, want, d.Headers[event.OtherHeadersKey])
+		require.JSONEq(t, want, d.Headers[header.OtherHeadersKey])
 		require.JSONEq(t, want, testkit.Scan[string](t, db, "select metadata ->> 'other_headers' from millrace.outbox order by position desc limit 1"))
 		return d
 	}

@@ -44,13 +44,13 @@ func TestAnIgnoredSettingOfAPipelineIsLoggedWithTheFieldToUse(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, p.Close())
 		if want == "" {
-			require.NoError(t, config.Ignored())
 			require.Empty(t, loggedErrors(log))
 			continue
 		}
-		require.ErrorContains(t, config.Ignored(), want)
-		require.NotContains(t, config.Ignored().Error(), "secret")
-		require.Equal(t, []string{config.Ignored().Error()}, loggedErrors(log))
+		logged := loggedErrors(log)
+		require.Len(t, logged, 1)
+		require.Contains(t, logged[0], want)
+		require.NotContains(t, logged[0], "secret")
 	}
 }
 

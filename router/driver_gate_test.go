@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/router"
@@ -91,7 +92,7 @@ func TestOnlyADriverThatHidesTheSQLStateIsNamedAtTheStart(t *testing.T) {
 		},
 		"Dedup": func(db *sql.DB, log watermill.LoggerAdapter) {
 			_, err := middleware.Dedup{DB: db, Consumer: "mails", NoPrepare: true, Logger: log}.Middleware(message.PassthroughHandler)(event.New("paid", nil))
-			require.ErrorIs(t, err, middleware.ErrNoOutbox)
+			require.ErrorIs(t, err, delivery.ErrNoOutbox)
 		},
 	} {
 		for want, change := range []func(error) error{

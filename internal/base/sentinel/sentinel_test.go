@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
@@ -20,7 +19,7 @@ import (
 func TestErrorsMatchAcrossPackagesIfTheyMeanTheSame(t *testing.T) {
 	meanings := map[error]string{
 		outbox.ErrClosed: "closed", inbox.ErrClosed: "closed", kafka.ErrClosed: "closed", pipeline.ErrClosed: "closed",
-		event.ErrNoTx: "no transaction", outbox.ErrNoTx: "no transaction", handlers.ErrNoTx: "no transaction",
+		event.ErrNoTx: "no transaction", outbox.ErrNoTx: "no transaction",
 		outboxdb.ErrNotFound: "not found", inbox.ErrNotFound: "not found", ledgerdb.ErrNotFound: "not found",
 		outbox.ErrOutcomeUnknown: "outcome", inbox.ErrOutcomeUnknown: "outcome",
 		outboxdb.ErrUnexpectedCount: "count", inbox.ErrUnexpectedCount: "count",

@@ -41,7 +41,7 @@ func MayBeCopied(uuid, id string) bool { return uuid != "" && uuid != id }
 
 type othersKey struct{}
 
-// WithOthers returns a context that carries the value of event.OtherHeadersKey, or ctx itself if that is empty. The value is not in
+// WithOthers returns a context that carries the value of OtherHeadersKey, or ctx itself if that is empty. The value is not in
 // the message's metadata, so a handler sees the same metadata as with Watermill's subscriber.
 func WithOthers(ctx context.Context, encoded string) context.Context {
 	if encoded == "" {
@@ -58,3 +58,8 @@ func Others(ctx context.Context) string {
 
 // ErasedKey marks the stored metadata of an event whose content was removed by package erasure. It is never sent.
 const ErasedKey = "millrace_erased"
+
+// OtherHeadersKey keeps the Kafka headers of a parked event or dead letter that do not fit into metadata. If a header's name
+// repeats, it keeps all values but the last. It also keeps the headers that were lost because the record could not be decoded. It
+// is a JSON array of {"name", "value"} in the record's order. A name or value that is not text is {"base64": ...}.
+const OtherHeadersKey = "other_headers"

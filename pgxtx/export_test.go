@@ -1,0 +1,3 @@
+package pgxtx
+
+var ErrNotPGX = errNotPGX
