@@ -37,24 +37,38 @@ func watermills() specimens {
 	}
 }
 
-// recognises runs a handler that fails once inside each middleware, and compares what the watch makes of it.
+// verdicts has the watch's error for a handler that fails once inside each middleware. Retry and PoisonQueue hide that failure, so the
+// watch must return an error of its own. The other two pass the failure on.
+var verdicts = map[Kind]error{Retry: ErrOrder, PoisonQueue: ErrPoisoned, InstantAck: errOnce, Deduplicator: errOnce}
+
 func recognises(s specimens) bool {
-	verdicts := map[Kind]error{Retry: ErrOrder, PoisonQueue: ErrPoisoned, InstantAck: errOnce, Deduplicator: errOnce}
 	for kind, m := range s.kinds {
-		next, recovers := errOnce, false
-		w := NewWatch(m(s.recoverer(func(msg *message.Message) (_ []*message.Message, err error) {
-			txcontext.From(msg.Context()) // the watch notes who asks for the transaction
-			recovers = slices.ContainsFunc(callers.Frames(), isRecoverer)
-			err, next = next, nil
-			return nil, err
-		})), watermill.NopLogger{})
-		msg := message.NewMessage("", nil)
-		msg.SetContext(txcontext.With(context.Background(), txcontext.Tx{}))
-		if _, err := w.Call(msg, inbox.Event{}); !errors.Is(err, verdicts[kind]) || w.reported.Load() != uint32(kind) || Of(m) != kind || !recovers {
+		if knownByName := Of(m) == kind; !knownByName || !isSeenAtWork(kind, m, s.recoverer) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(s.hiding, func(m message.HandlerMiddleware) bool { return Of(m)&hiding == 0 || Of(m(nil))&hiding == 0 })
+	for _, m := range s.hiding { // ReportHiding gets a middleware, or the handler that it has returned
+		if Of(m)&hiding == 0 || Of(m(nil))&hiding == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// isSeenAtWork runs a handler that fails once inside m and the recoverer, and reports whether the call stack has shown both.
+func isSeenAtWork(kind Kind, m, recoverer message.HandlerMiddleware) bool {
+	next, seesRecoverer := errOnce, false
+	w := NewWatch(m(recoverer(func(msg *message.Message) (_ []*message.Message, err error) {
+		txcontext.From(msg.Context()) // the watch notes who asks for the transaction
+		seesRecoverer = slices.ContainsFunc(callers.Frames(), isRecoverer)
+		err, next = next, nil
+		return nil, err
+	})), watermill.NopLogger{})
+	msg := message.NewMessage("", nil)
+	msg.SetContext(txcontext.With(context.Background(), txcontext.Tx{}))
+	_, err := w.Call(msg, inbox.Event{})
+	reportsOnlyThatKind := w.reported.Load() == uint32(kind)
+	return errors.Is(err, verdicts[kind]) && reportsOnlyThatKind && seesRecoverer
 }
 
 var errOnce = errors.New("the self-test's handler fails once")

@@ -22,7 +22,7 @@ type Pool struct {
 	replaying    int // running subscriptions to parked events
 	limit, held  int
 	used         [uses]int // held slots
-	alone        bool      // the held slot was the only one, and stays so even if a reduction ends
+	alone        bool      // the held slot was the only one; see take
 	arrived      uint64    // orders the waiters
 	reduced      int       // the number of slots until reducedUntil
 	reducedUntil time.Time
@@ -104,7 +104,7 @@ func (s Slot) Release() {
 	s.pool.free(s.consumer, s.use)
 }
 
-// Reduce lowers the number of slots for a while. It never weakens a reduction that is in force.
+// Reduce lowers the number of slots for a while, after handlers have starved each other of connections. It never weakens a reduction that is in force.
 func (p *Pool) Reduce(slots int, until time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -196,19 +196,24 @@ func (p *Pool) admits(c *consumer, size int) bool {
 	case free > 1 || c.held == 0:
 		return true
 	}
-	return p.unnamed <= p.replaying && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
+	// The last slot is kept for a consumer that holds none. A handler without a name may be of such a consumer.
+	mayHaveUnknownConsumer := p.unnamed > p.replaying
+	return !mayHaveUnknownConsumer && !slices.ContainsFunc(p.consumers, func(other *consumer) bool { return other.held == 0 })
 }
 
 // assured is how many slots a consumer may have for a use whatever the others hold, because their transactions may hang.
 var assured = [uses]int{Retry: 1, Batched: transport.MinBatchesAtOnce}
 
-// fits reports whether one more transaction keeps its use within its share. Besides the slot that is kept for other consumers, the
-// share leaves one to other uses. In a tiny pool it is still two, or backlogs would hardly end.
+// fits reports whether one more transaction keeps its use within its share.
 func (p *Pool) fits(c *consumer, use Use, size int) bool {
-	share := max(min(transport.Share(size), size-min(len(p.consumers), 2)), 2)
+	const smallestShare = 2          // with less, backlogs would hardly end in a tiny pool
+	left := min(len(p.consumers), 2) // one slot for other uses, and one for other consumers if there are any
+	share := max(min(transport.Share(size), size-left), smallestShare)
 	return use == Ordinary || p.used[use] < share || c.used[use] < assured[use]
 }
 
+// take keeps a sole slot the only one until it is freed, even if a reduction ends. Its handler's timeout counts as an attempt, so no
+// other handler may compete with it for connections.
 func (p *Pool) take(c *consumer, use Use, size int) {
 	p.count(c, use, 1)
 	p.alone = size == 1
