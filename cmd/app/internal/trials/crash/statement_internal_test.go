@@ -22,7 +22,10 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"}, insertStatement: {"insert.sql", "insert_until_conflict.sql"},
 	}
 	got := map[statement][]string{}
-	for _, folder := range []string{"inbox", "outbox", "outbox/internal/tables", "outbox/pgbroker", "retention", "ledger", "internal/consumer/external"} {
+	for _, folder := range []string{
+		"internal/inbox", "internal/inboxops", "outbox", "internal/database/outboxdb", "outbox/internal/tables", "outbox/pgbroker",
+		"retention", "internal/retentionops", "ledger", "internal/ledgerdb", "internal/consumer/external",
+	} {
 		files, err := filepath.Glob(filepath.Join("..", "..", "..", "..", "..", folder, "sql", "*.sql"))
 		require.NoError(t, err)
 		require.NotEmpty(t, files)
