@@ -5,12 +5,15 @@
 -- blocks, attempts, revision, entry, topic and metadata overrides, whether its failure is unexplained, and the event. It is null
 -- when none is due.
 -- Indexes: outbox_parked_due_idx, outbox_shard_position_key.
-with p as materialized (
+with t as materialized (
+  -- The clock is read once. Otherwise an event could become due in between, and be neither returned nor announced.
+  select now, now - $7::bigint * interval '1 millisecond' as due_by from {{schema}}.clock() c(now)
+), p as materialized (
   select p.*
     from unnest($1::smallint[]) f(shard)
    cross join lateral (
          select p.* from {{schema}}.outbox_parked p
-          where p.shard = f.shard and p.due_at <= {{schema}}.clock() - $7::bigint * interval '1 millisecond'
+          where p.shard = f.shard and p.due_at <= (select due_by from t)
             and coalesce(p.topic_override, p.topic) <> all($2::text[])
             and not exists (select from unnest($5::smallint[], $6::bigint[]) l(shard, position) where l.shard = p.shard and l.position = p.position)
           order by p.due_at, p.entry
@@ -30,11 +33,11 @@ with p as materialized (
   select * from sized where number <= $3::int and (before is null or before < $4::bigint)
 )
 select case when (select count(*) from taken) < (select count(*) from p) then 0
-            else (select ceil(extract(epoch from min(n.due_at) - {{schema}}.clock()) * 1000)::bigint
+            else (select ceil(extract(epoch from min(n.due_at) - (select now from t)) * 1000)::bigint
                     from unnest($1::smallint[]) f(shard)
                    cross join lateral (
                          select n.due_at from {{schema}}.outbox_parked n
-                          where n.shard = f.shard and n.due_at > {{schema}}.clock() - $7::bigint * interval '1 millisecond' order by n.due_at limit 1) n) end,
+                          where n.shard = f.shard and n.due_at > (select due_by from t) order by n.due_at limit 1) n) end,
        case when number is not null then record_send(row(state, blocks, attempts, revision, entry, topic_override, metadata_override, unexplained, {{event}})) end
   from (select) one left join taken on true
  order by number
