@@ -63,7 +63,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		park(t, db, "m1", "scheduled", false)
 		testkit.Exec(t, db, "update millrace.outbox_parked set owner = 'bob', error_class = 'permanent', created_at = created_at - interval '1 hour' where event_id = 'b1'")
 		list := func(filter outboxdb.Filter) (ids []string) {
-			page, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
+			page, err := outboxdb.NewReader(db, "").List(t.Context(), filter)
 			require.NoError(t, err)
 			for _, p := range page {
 				ids = append(ids, p.EventID)
@@ -85,7 +85,7 @@ func TestOperatorListsByEveryFilterPageByPage(t *testing.T) {
 		require.Zero(t, page[1].Followers)
 		require.Equal(t, []string{"a3", "b1"}, list(outboxdb.Filter{Limit: 2, After: page[1].Entry}))
 		for _, filter := range []outboxdb.Filter{{State: "sent"}, {Limit: -1}, {Limit: outboxdb.MaxParked + 1}, {AggregateID: "a"}, {Topic: "\x00"}, {OlderThan: -1}} {
-			_, err := outboxdb.NewReader(db, "").List(t.Context(), outboxdb.Filter(filter))
+			_, err := outboxdb.NewReader(db, "").List(t.Context(), filter)
 			require.Error(t, err)
 		}
 	})

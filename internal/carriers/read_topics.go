@@ -102,7 +102,7 @@ func (t *topics) partitions() map[string]int32 {
 	counts := map[string]int32{}
 	for topic, p := range t.followed {
 		if len(p.next) > 0 {
-			counts[topic] = int32(len(p.next)) //nolint:gosec // Kafka counts partitions in 32 bits
+			counts[topic] = int32(len(p.next))
 		}
 	}
 	return counts
@@ -122,7 +122,7 @@ func (t *topics) recount(ctx context.Context) (grown map[string]int32) {
 	t.note(names[0], err)
 	grown = map[string]int32{}
 	for topic, detail := range listed {
-		if now := int32(len(detail.Partitions)); now > read[topic] { //nolint:gosec // Kafka counts partitions in 32 bits
+		if now := int32(len(detail.Partitions)); now > read[topic] {
 			grown[topic] = now
 		}
 	}

@@ -153,7 +153,7 @@ func scanStoredEvent(scan postgres.Scan) (e Event, err error) {
 		receipt.SentAt, receipt.Topic, receipt.Attempts, receipt.ClaimVersion = sentAt.UTC(), topic.String, int(attempts.Int64), version.Int64
 		receipt.Topic = cmp.Or(receipt.Topic, e.Topic)
 		if partition.Valid {
-			p := int32(partition.Int64) //nolint:gosec // the column is an integer
+			p := int32(partition.Int64)
 			receipt.Partition = &p
 		}
 		if place.Valid {

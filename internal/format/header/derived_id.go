@@ -20,7 +20,7 @@ func DeriveID(d event.Delivery, payload []byte) string {
 	}
 	number := func(i int64) {
 		var n [8]byte
-		binary.BigEndian.PutUint64(n[:], uint64(i)) //nolint:gosec // a bit pattern, not a quantity
+		binary.BigEndian.PutUint64(n[:], uint64(i))
 		h.Write(n[:])
 	}
 	frame([]byte(d.Topic))

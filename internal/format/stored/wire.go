@@ -62,7 +62,7 @@ func ReadWire(raw []byte) (r Wire, err error) {
 	return r, nil
 }
 
-func signed32(b []byte) int { return int(int32(binary.BigEndian.Uint32(b))) } //nolint:gosec // signed on the wire
+func signed32(b []byte) int { return int(int32(binary.BigEndian.Uint32(b))) }
 
 // Len returns the number of fields.
 func (r *Wire) Len() int { return r.n }
@@ -97,11 +97,11 @@ func (r *Wire) Num() (n int64) {
 	case 1:
 		return int64(b[0])
 	case 2:
-		return int64(int16(binary.BigEndian.Uint16(b))) //nolint:gosec // signed on the wire
+		return int64(int16(binary.BigEndian.Uint16(b)))
 	case 4:
 		return int64(signed32(b))
 	case 8:
-		return int64(binary.BigEndian.Uint64(b)) //nolint:gosec // signed on the wire
+		return int64(binary.BigEndian.Uint64(b))
 	default:
 		r.err = errWire
 		return 0
@@ -141,7 +141,7 @@ func (r *Wire) Read(i *Event) (position int64) {
 		s, _ := r.Str()
 		return s
 	}
-	i.Shard, position = int16(r.Num()), r.Num() //nolint:gosec // a smallint
+	i.Shard, position = int16(r.Num()), r.Num()
 	i.EventID, i.Topic = text(), text()
 	i.AggregateType, i.AggregateID, i.AggregateVersion, i.EventType = text(), text(), r.Num(), text()
 	i.PartitionKey.String, i.PartitionKey.Valid = r.Str()
