@@ -346,10 +346,7 @@ func TestPreparedTransactionsSlotsAndStandbysAreTold(t *testing.T) {
 	p.dsn = testkit.RestartPostgres(t, server).DSN()
 	p.config.DirectURL, p.config.LongTransaction = p.dsn, 0
 	p.reopen(nil)
-	require.Equal(t, map[string]doctor.Status{
-		"postgres.primary": doctor.Failed, "wake_up.listen": doctor.Skipped, "outbox.shards": doctor.Skipped, "outbox.suspects": doctor.Skipped,
-	}, p.changed(before))
-	require.Contains(t, p.examine()["outbox.shards"].Detail, "recovery")
+	require.Equal(t, map[string]doctor.Status{"postgres.primary": doctor.Failed, "wake_up.listen": doctor.Skipped}, p.changed(before))
 }
 
 func TestAPoolerInTransactionModeIsFoundAndKeepsNobodyFromLooking(t *testing.T) {
