@@ -52,8 +52,8 @@ func newRowWriter(inserter *inserter, databaseOutage *delivery.Outage) *rowWrite
 // store stores the row of a new event, after the rows of its key's earlier events. It tries the shared statement first, and then one of
 // its own, which it repeats until the delivery ends or gone is closed. The event's next delivery then repeats only the write.
 //
-// waits means that the event has got a parked or blocked row meanwhile, so nothing was inserted.
-func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone <-chan struct{}) (waits bool, err error) {
+// It calls done before the key's next event learns of the row, so that the hooks of a key run in order.
+func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone <-chan struct{}, done func()) (err error) {
 	written := false
 	if m := w.join(d, id, place); m != nil {
 		defer func() { m.Finish(err == nil) }() // the key's next event waits for this result
@@ -66,16 +66,21 @@ func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone 
 		written = m.Written(d.Context())
 	}
 	if !place.awaitPrevious(d.Context()) { // the key's previous event has not got its row, and must be delivered again first
-		return false, delivery.ErrOutOfOrder
+		return delivery.ErrOutOfOrder
 	}
-	if written {
-		return false, nil
+	waits := false
+	if !written {
+		err = w.retry(d, gone, func() (err error) {
+			waits, err = w.insertAlone(d, id)
+			return err
+		})
 	}
-	err = w.retry(d, gone, func() (err error) {
-		waits, err = w.insertAlone(d, id)
-		return err
-	})
-	return waits, err
+	// If the event has a parked or blocked row, a refill has added that meanwhile. The inbox then delivers the event again. That
+	// delivery learns from the memo that the handler has run, and only marks the row as done.
+	if err == nil && !waits {
+		done()
+	}
+	return err
 }
 
 // join adds the row to the next shared statement. The row waits up to rowTime, unless no further event can follow. join returns nil if

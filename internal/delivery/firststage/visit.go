@@ -68,13 +68,7 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	case err != nil, v.recorded, v.nacked: // the event is delivered again or has its row, so there is nothing to store
 		return err
 	case v.owesRow:
-		waits, err := v.subscription.rows.store(d, &v.id, v.place, v.link.gone)
-		// If the event has a parked or blocked row, a refill has added that meanwhile. The inbox then delivers the event again. That
-		// delivery learns from the memo that the handler has run, and only marks the row as done.
-		if err == nil && !waits {
-			v.reportDone(inbox.Applied)
-		}
-		return err
+		return v.subscription.rows.store(d, &v.id, v.place, v.link.gone, func() { v.reportDone(inbox.Applied) })
 	case v.id.wasFree: // the core could not store the event, because a row with its id exists now; that row may be another event's
 		return errRowAppeared
 	}
