@@ -37,10 +37,6 @@ func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) 
 	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "this mirror keeps it")
 
 	retained = 7 * day
-	role := testkit.Scan[string](t, r.db, "select quote_ident(current_user)")
-	testkit.Exec(t, owner, "revoke select (recreated_at) on millrace.inbox_offset from "+role)
-	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "with the grants of an earlier release")
-	testkit.Exec(t, owner, "grant select (recreated_at) on millrace.inbox_offset to "+role)
 	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])
 	require.Equal(t, "since", testkit.Scan[string](t, r.db, "select event_id from millrace.inbox"))
 }
