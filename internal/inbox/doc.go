@@ -3,8 +3,8 @@
 // The table inbox has one row for each consumer and event_id. Every transaction that ends a delivery inserts that row first, even
 // for a dead letter. If the row exists already, the delivery is a duplicate and the effect does not run.
 //
-// The consumer's core (internal/delivery) calls this package. So does the public package inbox, whose comments state the contract for
-// users, with all defaults and errors. An operator's commands are in internal/inboxops, which this package does not know.
+// The consumer's core (internal/delivery) and the public package inbox call this package. The public comments list all defaults
+// and errors. An operator's commands are in internal/inboxops, which this package does not import.
 //
 // # Terms
 //
