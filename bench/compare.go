@@ -97,7 +97,7 @@ func (s *stage) contenders(ctx context.Context) ([]contender, error) {
 	for _, name := range s.options.contenders {
 		var err error
 		switch name {
-		case nameMillrace, nameOneShard:
+		case nameMillrace, nameSharded:
 			binary := filepath.Join(s.dir, "millrace")
 			err = buildMillrace(ctx, binary)
 			all = append(all, millrace{binary, name})

@@ -30,7 +30,7 @@
 //	go run . publish --rtt 1ms --commit 3ms
 //	go run . chain --rtt 1ms --commit 3ms
 //
-// In a chain, "watermill-outbox" publishes through Watermill's forwarder. To run Millrace alone, add --contenders millrace-one-shard.
+// In a chain, "watermill-outbox" publishes through Watermill's forwarder. To run Millrace alone, add --contenders millrace.
 //
 // "end-to-end" measures the way from a business transaction through the outbox and Kafka to a handler that skips duplicates.
 //
@@ -40,7 +40,7 @@
 // Millrace loses, doubles, reorders or gives up an event. A remedy is what an operator does when a service does not recover by itself.
 //
 //	go run . faults
-//	go run . faults --faults kill,outage --contenders millrace-one-shard
+//	go run . faults --faults kill,outage --contenders millrace
 //
 // Two of the faults meet a service on PostgreSQL alone, and one on watermill-sql: a kill, and a start behind a backlog. The backlog
 // measures the peak of the process's memory, on Linux. These two need no Java.

@@ -15,23 +15,23 @@ import (
 )
 
 const (
-	nameBatchOneShard = "millrace-batch" + oneShard
+	nameBatch = "millrace-batch"
 
 	// At the highest rate, fastWriters writers keep at most maxUnhandled events on their way. The limit stops them from starving the handler.
 	fastWriters, maxUnhandled = 16, 600
 )
 
 func parseEndToEnd(args []string) (queueOptions, error) {
-	o, err := parsePubSub("end-to-end", timeEndToEnd, nameOneShard, nameBatchOneShard, nameOutbox)(args)
+	o, err := parsePubSub("end-to-end", timeEndToEnd, nameMillrace, nameBatch, nameOutbox)(args)
 	o.open, o.peer = (*queueTurn).openEndToEnd, nameOutbox
 	return o, err
 }
 
 func endToEndServices() map[string]orderService {
 	return map[string]orderService{
-		nameOneShard:      millraceService{},
-		nameBatchOneShard: millraceService{batch: 60},
-		nameOutbox:        watermillService{relay: measure.Forwarder{Tuned: true}},
+		nameMillrace: millraceService{},
+		nameBatch:    millraceService{batch: 60},
+		nameOutbox:   watermillService{relay: measure.Forwarder{Tuned: true}},
 	}
 }
 

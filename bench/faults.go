@@ -50,7 +50,7 @@ func faultContenders() map[string]faultContender {
 			&remedy{"reset the forwarder's offset", whileStopped(resetForwarder)}),
 		nameQueueTable: watermill(watermillService{relay: tuned, poison: true}, "the forwarder on a queue table with DeleteOnAck, Retry for 3 s, PoisonQueue", nil),
 		nameNoPoison:   watermill(watermillService{relay: tuned}, "the forwarder on a queue table with DeleteOnAck, Retry without PoisonQueue", nil),
-		nameOneShard: {
+		nameMillrace: {
 			orderService: millraceService{}, settings: "pipeline.Open, its subscriber and Middleware, with no setting",
 			expired: &remedy{"refill the consumer", refill},
 		},
@@ -90,7 +90,7 @@ func (o faultOptions) cast() (onKafka, alone []string) {
 
 func parseFaults(args []string) (faultOptions, error) {
 	o := faultOptions{options: defaults()}
-	known := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameOneShard, nameSQL, nameAlone}
+	known := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameMillrace, nameSQL, nameAlone}
 	all := slices.Concat(kafkaFaults(), aloneFaults())
 	var names []string
 	for _, f := range all {

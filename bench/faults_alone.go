@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	nameAlone = "millrace-alone" + oneShard
+	nameAlone = "millrace-alone"
 
 	// sqlTopic names watermill-sql's tables.
 	sqlTopic = "orders"

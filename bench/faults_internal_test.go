@@ -12,7 +12,7 @@ import (
 )
 
 func TestFaultsAreCountedFromTheEffectTable(t *testing.T) {
-	o, err := parseFaults(strings.Fields("--embedded-kafka --contenders " + nameQueueTable + "," + nameOneShard))
+	o, err := parseFaults(strings.Fields("--embedded-kafka --contenders " + nameQueueTable + "," + nameMillrace))
 	require.NoError(t, err)
 	o.faults = []fault{{"changed rows", func(turn *faultTurn) []step {
 		return []step{turn.writeEvents, turn.afterPassingFault, func(ctx context.Context) error {

@@ -35,7 +35,7 @@ func TestTheVerdictOnFaults(t *testing.T) {
 			of := func(contender string) faultResults {
 				return faultResults{Results: []faultResult{{Contender: contender, Outcomes: []faultOutcome{o}}}}
 			}
-			require.Equal(t, c.code, present(options{timeout: patience}, func(context.Context) (report, error) { return of(nameOneShard), nil }))
+			require.Equal(t, c.code, present(options{timeout: patience}, func(context.Context) (report, error) { return of(nameMillrace), nil }))
 			require.False(t, of(nameQueueTable).trouble())
 		})
 	}
@@ -49,7 +49,7 @@ func TestARowTellsDelayedPoisonedAndLostEventsApart(t *testing.T) {
 func TestFaultsRefusesBadFlags(t *testing.T) {
 	for _, args := range []string{
 		"--faults flood", "--contenders river", "--duration 0s", "kill",
-		"--backlog-events 0", "--faults kill-alone --contenders " + nameOneShard, "--faults kill --contenders " + nameSQL,
+		"--backlog-events 0", "--faults kill-alone --contenders " + nameMillrace, "--faults kill --contenders " + nameSQL,
 	} {
 		_, err := parseFaults(strings.Fields(args))
 		require.Error(t, err, args)
@@ -57,12 +57,12 @@ func TestFaultsRefusesBadFlags(t *testing.T) {
 }
 
 func TestEachContenderMeetsOnlyTheFaultsOfItsBroker(t *testing.T) {
-	allOnKafka, allAlone := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameOneShard}, []string{nameSQL, nameAlone}
+	allOnKafka, allAlone := []string{nameDefaultTable, nameQueueTable, nameNoPoison, nameMillrace}, []string{nameSQL, nameAlone}
 	for args, want := range map[string][2][]string{
 		"":                             {allOnKafka, allAlone},
 		"--faults kill":                {allOnKafka, nil},
 		"--faults backlog-alone":       {nil, allAlone},
-		"--contenders " + nameOneShard: {{nameOneShard}, nil},
+		"--contenders " + nameMillrace: {{nameMillrace}, nil},
 	} {
 		o, err := parseFaults(strings.Fields(args))
 		require.NoError(t, err, args)

@@ -67,8 +67,8 @@ func parsers() map[string]func([]string) (queueOptions, error) {
 	return map[string]func([]string) (queueOptions, error){
 		"queues":     parseQueues,
 		"ordered":    parseOrdered,
-		"publish":    parsePubSub("publish", timeCalls, nameOneShard, nameMillrace, nameSQL, nameKafka),
-		"chain":      parsePubSub("chain", timeChain, nameOneShard, nameMillrace, nameKafka, nameOutbox),
+		"publish":    parsePubSub("publish", timeCalls, nameMillrace, nameSharded, nameSQL, nameKafka),
+		"chain":      parsePubSub("chain", timeChain, nameMillrace, nameSharded, nameKafka, nameOutbox),
 		"end-to-end": parseEndToEnd,
 	}
 }
@@ -130,7 +130,7 @@ func parse(args []string) (options, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.IntVar(&o.stockEvents, "stock-events", o.stockEvents, "at most so many for the relays that send one by one, which is slow")
 	flags.IntVar(&o.keys, "keys", o.keys, "aggregates that the events are spread across")
-	err := o.parse(flags, args, append(o.contenders, nameOneShard))
+	err := o.parse(flags, args, append(o.contenders, nameSharded))
 	return o, err
 }
 

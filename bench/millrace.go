@@ -15,15 +15,12 @@ import (
 	"github.com/millrace-go/millrace/outbox"
 )
 
-// oneShard ends the name of a contender whose outbox has one shard. The others have manyShards.
-const oneShard = "-one-shard"
-
-// manyShards is the number that the published figures have.
-const manyShards = 64
+// manyShards ends the name of a contender whose outbox has 64 shards. The others have the default.
+const manyShards = "-64-shards"
 
 const (
 	nameMillrace = "millrace"
-	nameOneShard = nameMillrace + oneShard
+	nameSharded  = nameMillrace + manyShards
 	nameOneByOne = "millrace-watermill-kafka"
 	nameParallel = "millrace-watermill-kafka-parallel"
 )
@@ -33,10 +30,10 @@ type millrace struct{ binary, called string }
 
 // tablesOf returns the configuration of a contender's tables.
 func tablesOf(contender string) migrations.Config {
-	if strings.HasSuffix(contender, oneShard) {
-		return migrations.Config{Shards: 1}
+	if strings.HasSuffix(contender, manyShards) {
+		return migrations.Config{Shards: 64}
 	}
-	return migrations.Config{Shards: manyShards}
+	return migrations.Config{}
 }
 
 // buildMillrace builds the binary from Millrace's main module.

@@ -165,7 +165,7 @@ func openKafkaWithIDs(ctx context.Context, t *queueTurn) (queue, error) {
 type movedService struct{ kafka, noTransaction bool }
 
 func (m movedService) open(ctx context.Context, t *queueTurn) (queue, error) {
-	if err := migrations.Up(ctx, t.db, migrations.Config{Shards: manyShards}); err != nil {
+	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
 		return queue{}, err
 	}
 	config, logger := pipeline.Config{Broker: pipeline.Postgres}, watermill.NewSlogLogger(t.errorLog())

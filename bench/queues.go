@@ -35,7 +35,7 @@ func queueContenders() []queueContender {
 	const brisk = 20 * time.Millisecond
 	return []queueContender{
 		{name: nameMillrace, settings: "pipeline.Open on PostgreSQL alone, no other setting", ordered: true, open: millraceQueue{}.open},
-		{name: "millrace-batch", settings: "the same with Batch: 60", ordered: true, open: millraceQueue{batch: 60}.open},
+		{name: nameBatch, settings: "the same with Batch: 60", ordered: true, open: millraceQueue{batch: 60}.open},
 		{name: "millrace-loop", settings: "OnSlice instead, with one INSERT for each event", ordered: true, open: millraceQueue{loop: true}.open},
 		{name: "millrace-slices", settings: "OnSlice, with one INSERT for a slice", ordered: true, open: millraceQueue{slices: true}.open},
 		{name: "millrace-kafka", settings: "pipeline.Open on Kafka, no other setting", ordered: true, kafka: true, open: millraceQueue{kafka: true}.open},
@@ -50,7 +50,7 @@ func allQueueContenders() []queueContender {
 	all := append(queueContenders(), kafkaContenders()...)
 	for _, c := range queueContenders() {
 		if c.name == nameMillrace || c.kafka {
-			c.name, c.settings, c.peers = c.name+oneShard, c.settings+"; one shard", []string{c.name}
+			c.name, c.settings, c.peers = c.name+manyShards, c.settings+"; 64 shards", []string{c.name}
 			all = append(all, c)
 		}
 	}

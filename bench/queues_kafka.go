@@ -84,7 +84,7 @@ type millraceKafka struct {
 }
 
 func (m millraceKafka) open(ctx context.Context, t *queueTurn) (queue, error) {
-	if err := migrations.Up(ctx, t.db, migrations.Config{Shards: manyShards}); err != nil {
+	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
 		return queue{}, err
 	}
 	logger := watermill.NewSlogLogger(t.errorLog())

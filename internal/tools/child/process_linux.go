@@ -7,6 +7,9 @@ import (
 	"os"
 	"strings"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // OwnGroup shields the child from a Ctrl-C, so that the parent decides when it stops. The child is killed if the parent dies.
@@ -28,4 +31,12 @@ func peakRSS(pid int) (int64, error) {
 		}
 	}
 	return 0, fmt.Errorf("process %d has ended", pid)
+}
+
+// processCPU reads the process's clock, which counts nanoseconds. /proc would round each of many processes to 10 ms.
+func processCPU(pid int) (time.Duration, error) {
+	const scheduled = 2 // the kind of clock that clock_getcpuclockid(3) names
+	var used unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &used) //nolint:gosec // an id has at most 22 bits
+	return time.Duration(used.Nano()), err
 }

@@ -122,8 +122,8 @@ func (b *stage) set(ctx context.Context) (err error) {
 	if b.db, err = postgres.OpenDB("postgres", b.url); err != nil {
 		return err
 	}
-	b.db.SetMaxIdleConns(2*Writers + 1)                                             // a consumer may work beside the writers
-	if err := migrations.Up(ctx, b.db, migrations.Config{Shards: 64}); err != nil { // as in the published figures
+	b.db.SetMaxIdleConns(2*Writers + 1) // a consumer may work beside the writers
+	if err := migrations.Up(ctx, b.db, migrations.Config{}); err != nil {
 		return err
 	}
 	if b.HoldTransaction {
