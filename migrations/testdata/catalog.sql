@@ -20,7 +20,7 @@ with relation as (
    where relkind = 'r'
   union all
   select 'constraint', relname, '', strpos('pufc', contype::text), format('constraint %I %s', conname, pg_get_constraintdef(c.oid, true))
-    from relation r join pg_constraint c on conrelid = r.oid and contype <> 'n'
+    from relation r join pg_constraint c on conrelid = r.oid and contype <> 'n' and conname !~ '^assert_'
   union all
   select 'options', relname, '', 0, array_to_string(reloptions, ', ') from relation where relkind = 'r' and reloptions is not null
   union all

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"database/sql"
+	_ "embed"
 	"errors"
 	"fmt"
 	"net/url"
@@ -17,7 +18,11 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
+//go:embed sql/assertions.sql
+var assertionsSQL string
+
 // Migrated works like DB, but the database has Millrace's tables in the schema "millrace". AsInReadme chooses shards and driver.
+// The tables also have the constraints of sql/assertions.sql.
 func Migrated(t testing.TB) *sql.DB {
 	t.Helper()
 	db, _ := MigratedDatabase(t)
@@ -56,7 +61,7 @@ func templateWith(config migrations.Config) func() (string, error) {
 // templateName contains a hash of the migrations, so a changed migration gets another template.
 func templateName(config migrations.Config) (string, error) {
 	statements, err := migrations.SQL(config)
-	return fmt.Sprintf("millrace-migrated-%x", sha256.Sum256([]byte(statements)))[:40], err
+	return fmt.Sprintf("millrace-migrated-%x", sha256.Sum256([]byte(statements+assertionsSQL)))[:40], err
 }
 
 // ensureTemplate creates the template unless the server has it, and returns its name. So the migrations run once for each server. If several
@@ -103,5 +108,9 @@ func migrate(server, name string, config migrations.Config) error {
 	defer db.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
 	defer cancel()
-	return migrations.Up(ctx, db, config)
+	if err := migrations.Up(ctx, db, config); err != nil {
+		return err
+	}
+	_, err = db.ExecContext(ctx, assertionsSQL)
+	return err
 }
