@@ -19,8 +19,14 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-//go:embed sql/next_work.sql
-var nextWorkSQL string
+var (
+	//go:embed sql/next_work.sql
+	nextWorkSQL string
+	//go:embed sql/clock.sql
+	clockSQL string
+)
+
+const setClockSQL = "select setval('millracetest.ahead', $1::bigint)"
 
 // never is the time until the next work if no event waits.
 const never = time.Duration(math.MaxInt64)
@@ -127,13 +133,23 @@ func (k *Kit) advance(ctx context.Context, left time.Duration) error {
 		}
 		step := min(next, left)
 		left -= step
-		ahead := time.Duration(k.ahead.Add(int64(step)))
-		const clock = "create or replace function {{schema}}.clock() returns timestamptz language sql volatile as " +
-			"$$select clock_timestamp() + %d * interval '1 microsecond'$$"
-		if _, err := postgres.Exec(ctx, k.db, k.statement(fmt.Sprintf(clock, ahead.Microseconds()))); err != nil {
+		if err := k.moveClock(ctx, step); err != nil {
 			return err
 		}
 	}
+}
+
+// moveClock leaves Millrace's own clock in place until a test first needs another.
+func (k *Kit) moveClock(ctx context.Context, step time.Duration) error {
+	if !k.hasClock {
+		if _, err := postgres.Exec(ctx, k.db, k.statement(clockSQL)); err != nil {
+			return err
+		}
+		k.hasClock = true
+	}
+	ahead := time.Duration(k.ahead.Add(int64(step)))
+	_, err := postgres.Exec(ctx, k.db, setClockSQL, ahead.Microseconds())
+	return err
 }
 
 // drain returns the time until the next event is due. The relay holds no lease between its runs, so the clock can jump then.
@@ -147,8 +163,9 @@ func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		var next sql.NullInt64
+		var relayHasWork bool
 		ended := k.ended.Load()
-		err = postgres.QueryRow(ctx, k.db, k.statement(nextWorkSQL)).Scan(&next)
+		err = postgres.QueryRow(ctx, k.db, k.statement(nextWorkSQL)).Scan(&next, &relayHasWork)
 		switch {
 		case err != nil:
 			return 0, err
@@ -158,7 +175,10 @@ func (k *Kit) drain(ctx context.Context) (time.Duration, error) {
 		case next.Int64 > 0:
 			return min(untilTick, time.Duration(next.Int64)*time.Microsecond), nil
 		}
-		sent, err := k.relay.RunOnce(ctx, math.MaxInt32)
+		sent := 0
+		if relayHasWork { // even an empty run is a whole session, and costs more than a parked event's round
+			sent, err = k.relay.RunOnce(ctx, math.MaxInt32)
+		}
 		if err == nil && sent == 0 { // a consumer is at work on a parked event
 			err = backoff.Sleep(ctx, pause)
 		}

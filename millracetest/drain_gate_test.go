@@ -158,6 +158,31 @@ func TestAdvanceEndsTheWaitOfRetryAfter(t *testing.T) {
 	require.Len(t, kit.DeadLetters(), 1)
 }
 
+// A day has about 500 rounds. A session of the relay costs more than a round, and so do the plans that a new clock function discards.
+func TestTheRoundsOfAParkedEventNeedNoRelayAndKeepTheirPlans(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{})
+	var calls []time.Time // by the database's clock
+	require.NoError(t, kit.Consume("seats", handlers.ConsumerConfig{}, booked.On(func(ctx context.Context, tx *sql.Tx, _ booking) error {
+		var now time.Time
+		err := tx.QueryRowContext(ctx, "select millrace.clock()").Scan(&now)
+		calls = append(calls, now)
+		return event.RetryAfter(errors.Join(err, io.EOF), time.Hour)
+	})))
+	millracetest.Deliver(kit, booked, booking{"x", "a"})
+	kit.Advance(time.Minute)
+	const clockVersion = "select xmin::text from pg_proc where oid = 'millrace.clock'::regproc"
+	clock := testkit.Scan[string](t, kit.DB(), clockVersion)
+
+	kit.Advance(20 * time.Hour)
+	require.Greater(t, len(calls), 10)
+	for n := 1; n < len(calls); n++ {
+		require.GreaterOrEqual(t, calls[n].Sub(calls[n-1]), time.Hour)
+	}
+	require.Zero(t, testkit.Scan[int](t, kit.DB(), "select claim_version from millrace.outbox_shard"), "sessions of the relay")
+	require.Equal(t, clock, testkit.Scan[string](t, kit.DB(), clockVersion))
+}
+
 func TestTheKitNamesACallWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	require.Contains(t, logOf(func(kit *millracetest.Kit) {
