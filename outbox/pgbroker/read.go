@@ -42,7 +42,11 @@ func (s *logSubscription) read(ctx context.Context, anchor string, from int64) (
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	b := s.subscriber.broker
-	args := []any{s.topic, from, min(s.config.MaxInFlight, readEvents), min(s.config.MaxInFlightBytes, readBytes), anchor}
+	bytes := min(s.config.MaxInFlightBytes, readBytes)
+	if s.subscriber.thriftyReads { // a read comes on top of the supply, so it shrinks with it
+		bytes = min(bytes, b.held.Supply()/2)
+	}
+	args := []any{s.topic, from, min(s.config.MaxInFlight, readEvents), bytes, anchor}
 	var row sql.RawBytes
 	err = postgres.Each(ctx, b.db, b.statement(readSQL), args, func(scan postgres.Scan) error {
 		var r keyqueue.Record

@@ -68,7 +68,7 @@ func (s *Subscriber) newSubscription(ctx context.Context, topic string, output c
 		workers: keyqueue.NewWorkers(keyqueue.Config{
 			Output: output, Taker: consumer.Taker, Shared: consumer.Workers, TopicPermit: consumer.TopicPermit, Logger: logger, Parallelism: config.Parallelism,
 			MaxInFlight: config.MaxInFlight, MaxInFlightBytes: config.MaxInFlightBytes, NackResendDelay: config.NackResendDelay,
-			ThriftyReads: s.thriftyReads, HeldBytes: &s.broker.heldBytes,
+			ThriftyReads: s.thriftyReads, Held: &s.broker.held,
 		}),
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -39,7 +40,7 @@ type backlog struct {
 	key         func(offset int) string
 	handle      func(*message.Message)   // nil if slices are taken
 	take        func([]transport.Record) // nil if messages are handled
-	heldBytes   *atomic.Int64            // shared with other backlogs; may be nil
+	held        *keyqueue.Held           // shared with other backlogs; may be nil
 }
 
 // played says what has happened to a backlog.
@@ -73,7 +74,7 @@ func (b backlog) play(t *testing.T, thrifty bool) played {
 		}
 	}()
 	config := keyqueue.Config{
-		Output: output, Logger: watermill.NopLogger{}, Parallelism: b.parallelism, ThriftyReads: thrifty, HeldBytes: b.heldBytes,
+		Output: output, Logger: watermill.NopLogger{}, Parallelism: b.parallelism, ThriftyReads: thrifty, Held: b.held,
 		MaxInFlight: keyqueue.SlicedInFlight, MaxInFlightBytes: 64 * mebibyte, NackResendDelay: time.Minute,
 	}
 	if b.take != nil {
@@ -103,7 +104,7 @@ func (b backlog) play(t *testing.T, thrifty bool) played {
 
 func (b backlog) read(from int) (records []keyqueue.Record) {
 	<-time.After(readTime)
-	for n := from; n < from+int(readSize/b.size); n++ {
+	for n := from; n < from+int(b.held.Supply()/2/b.size); n++ {
 		key := b.key(n)
 		records = append(records, keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: key, Key: []byte(key), Size: b.size})
 	}
@@ -212,7 +213,7 @@ func TestANewKeyGetsItsTurnBehindABurst(t *testing.T) {
 	const burst, newKey = 2000, "new"
 	synctest.Test(t, func(t *testing.T) {
 		var handled atomic.Bool
-		b := backlog{parallelism: 16, size: 10_000, heldBytes: new(atomic.Int64)}
+		b := backlog{parallelism: 16, size: 10_000, held: new(keyqueue.Held)}
 		b.key = func(offset int) string {
 			if offset == burst {
 				return newKey
@@ -244,14 +245,40 @@ func TestSubscriptionsShareWhatTheyReadAheadAndGiveItBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var held atomic.Int64
-				held.Store(c.heldByOthers)
-				b := backlog{parallelism: c.parallelism, size: 20_000, key: inTurn(500), handle: ackAfter(20 * time.Millisecond), heldBytes: &held}
+				var held keyqueue.Held
+				held.Bytes.Store(c.heldByOthers)
+				b := backlog{parallelism: c.parallelism, size: 20_000, key: inTurn(500), handle: ackAfter(20 * time.Millisecond), held: &held}
 				peak := b.play(t, true).peakBytes
 				require.LessOrEqual(t, peak, c.most)
 				require.GreaterOrEqual(t, peak, c.most-readSize)
-				require.Equal(t, c.heldByOthers, held.Load(), "after the partition has ended")
+				require.Equal(t, c.heldByOthers, held.Bytes.Load(), "after the partition has ended")
 			})
 		})
 	}
+}
+
+func TestManyBacklogsDivideTheirSupplyAndKeepTheirRate(t *testing.T) {
+	const topics = 30
+	synctest.Test(t, func(t *testing.T) {
+		b := backlog{parallelism: 16, size: 20_000, key: inTurn(20), handle: ackAfter(100 * time.Millisecond), held: new(keyqueue.Held)}
+		alone, wholeSupply := b.play(t, true), b.held.Supply()
+
+		var playing sync.WaitGroup
+		results := make([]played, topics)
+		for n := range results {
+			playing.Go(func() { results[n] = b.play(t, true) })
+		}
+		var peak int64
+		for range 400 {
+			<-time.After(10 * time.Millisecond)
+			peak = max(peak, b.held.Bytes.Load())
+		}
+		playing.Wait()
+
+		require.LessOrEqual(t, peak, int64(topics*readSize), "the first reads start before any backlog is known")
+		for _, result := range results {
+			require.GreaterOrEqual(t, result.handled, alone.handled*98/100)
+		}
+		require.Equal(t, wholeSupply, b.held.Supply(), "after the partitions have ended")
+	})
 }
