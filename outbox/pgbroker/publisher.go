@@ -2,9 +2,11 @@ package pgbroker
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"errors"
 	"fmt"
+	"strconv"
 	"sync"
 	"time"
 
@@ -69,6 +71,7 @@ func (p *Publisher) appendRow(ctx context.Context, topic, anchor string, items [
 		bytes, end int64
 		youngest   time.Time
 		edited     bool
+		confirmed  sql.NullTime
 	)
 	for _, item := range items {
 		ids, bytes = append(ids, item.EventID), bytes+item.Size
@@ -80,8 +83,19 @@ func (p *Publisher) appendRow(ctx context.Context, topic, anchor string, items [
 			break
 		}
 	}
-	if err := p.broker.ask(ctx, appendSQL, []any{topic, ids, bytes, notBefore(youngest), edited, anchor, p.broker.channel()}, &end); err != nil {
+	var own *ownAppend
+	if !edited { // a read takes the edits from the audit trail
+		own = p.broker.beginAppend(topic, anchor)
+	}
+	if own != nil {
+		defer close(own.answered)
+	}
+	args := []any{topic, ids, bytes, notBefore(youngest), edited, anchor, p.broker.channel(), strconv.FormatBool(own != nil)}
+	if err := p.broker.ask(ctx, appendSQL, args, &end, &confirmed, new(any)); err != nil {
 		return len(ids), fmt.Errorf("pgbroker: append to the log: %w", err)
+	}
+	if own != nil && confirmed.Valid {
+		own.confirm(items[:len(ids)], end, confirmed.Time)
 	}
 	p.broker.announce(topic, end)
 	return len(ids), nil

@@ -61,13 +61,13 @@ func (s *logSubscription) read(ctx context.Context, anchor string, from int64) (
 	return records, err
 }
 
-// fill gives a record its event. The key comes from the message, as on every other broker.
+// fill gives a record the event of a row.
 func (s *logSubscription) fill(r *keyqueue.Record, row, edits []byte) error {
 	wire, err := stored.ReadWire(row)
 	if err != nil {
 		return err
 	}
-	e := &entry{delivery: event.Delivery{Topic: s.topic, Partition: transport.Nowhere, Offset: transport.Nowhere, Timestamp: r.Time}}
+	e := &entry{}
 	wire.Read(&e.item.Event)
 	if _, erased := e.item.Erased(); erased || wire.End() != nil {
 		return wire.End()
@@ -75,12 +75,19 @@ func (s *logSubscription) fill(r *keyqueue.Record, row, edits []byte) error {
 	if edits != nil {
 		e.item.Parked = &engine.Parked{Metadata: edits}
 	}
+	r.Size = int64(len(row))
+	s.attach(r, e)
+	return nil
+}
+
+// attach makes e the content of a record. The key comes from the message, as on every other broker.
+func (s *logSubscription) attach(r *keyqueue.Record, e *entry) {
+	e.delivery = event.Delivery{Topic: s.topic, Partition: transport.Nowhere, Offset: transport.Nowhere, Timestamp: r.Time}
 	e.first = e.message()
 	if key, ok := event.Key(e.first); ok {
 		e.delivery.Key = []byte(key)
 	}
-	r.Content, r.Key, r.Size = e, e.delivery.Key, int64(len(row))
-	return nil
+	r.Content, r.Key = e, e.delivery.Key
 }
 
 // Peek implements keyqueue.Source.
