@@ -103,6 +103,26 @@ func TestATransactionThatWritesForHoursTakesOneLock(t *testing.T) {
 	hear(t, l)
 }
 
+func TestATransactionNotesItsLockOnlyAfterItsFirstMoments(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	l := listen(t, dsn, nil)
+	setClock(t, db, `now() + current_setting('test.age')::interval`)
+	tx := testkit.Begin(t, db)
+	for _, step := range []struct {
+		age, noted string
+		locks      int
+	}{{"0ms", "", 1}, {"1s", "on", 2}, {"1h", "on", 2}} {
+		testkit.Exec(t, tx, "set local test.age = '"+step.age+"'")
+		insertIn(t, tx, step.age)
+		require.Equal(t, step.noted, testkit.Scan[string](t, tx,
+			`select coalesce(current_setting('millrace.woken_' || 'millrace.outbox'::regclass::oid, true), '')`), step.age)
+		require.Equal(t, step.locks, bucketLocks(t, db), step.age)
+	}
+	require.NoError(t, tx.Commit())
+	hear(t, l)
+}
+
 func TestARolledBackSavepointTakesNoWakeUpWithIt(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	l := listen(t, dsn, nil)
