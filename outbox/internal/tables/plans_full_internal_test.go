@@ -176,6 +176,7 @@ func hotStatements(t *testing.T, db *sql.DB, end int64) []statement {
 		{"read that resumes", readSQL, with(1, shards, begin, group, []string{now}, wanted, window), read, 8 * engine.ResumeWindow, 14 * engine.ResumeWindow},
 		{"read beside a held topic", readSQL, []any{shards, from, group, busy, wanted, last, 1 << 30, engine.LateLimit, rangeLimit, all, held, []int64{end}, 1 << 30}, read, backlogRows + 64, 4 * backlogRows},
 		{"read of a topic", readSQL, []any{shards, from, group, busy, wanted, last, 1 << 30, engine.LateLimit, rangeLimit, topics, none, []int64{end}, 1 << 30}, read, backlogRows + 64, 7 * backlogRows},
+		{"quick read", readQuickSQL, []any{busy[0], shards, 1 << 30, rangeLimit}, []string{late}, 1000, 1000},
 		{"page of late events", readLateSQL, []any{shards, last, group, busy, now, 0, engine.LateLimit, 1 << 30, all, none, []int64{end}, lateWindow}, read, 6400, 5000},
 		{"large events", readLargeSQL, []any{acked.of, acked.positions}, []string{position}, 5000, 40_000},
 		{"settle of 5000", settleSQL, []any{shards, claims, versions, anchor, acked.of, arrays(acked.positions), arrays(acked.unknown), arrays(acked.unknown), arrays(acked.attempts), acked.positions, acked.ids},

@@ -54,6 +54,7 @@ type Reader struct {
 	large       string
 	recent      string
 	function    *recentFunction
+	quick       *quickRead
 	anchor      string
 	schema      string
 }
@@ -62,7 +63,8 @@ type Reader struct {
 func NewReader(db *sql.DB, own *Direct, schema, anchor string) Reader {
 	return Reader{db: db, direct: own, query: loadSQL(readSQL+standbyRow, schema), late: loadSQL(readLateSQL+standbyRow, schema),
 		large: loadSQL(readLargeSQL, schema), recent: loadSQL(readRecentSQL+standbyRow, schema),
-		function: &recentFunction{call: loadSQL(callRecentSQL+standbyRow, schema)}, anchor: anchor, schema: schema}
+		function: &recentFunction{call: loadSQL(callRecentSQL+standbyRow, schema)}, quick: &quickRead{query: loadSQL(readQuickSQL+standbyRow, schema)},
+		anchor: anchor, schema: schema}
 }
 
 // Plan returns a function that runs the read p. An ordinary read returns new and late events. If p has a DrainSnapshot, the read returns
@@ -153,6 +155,9 @@ type answer struct {
 	shards []int16 // the shard of each entry in Claims; nil if Claims has one entry for each lane
 	passed int     // counts the rows that stand for an event that is not to be sent; they use up the row limit too
 
+	unusual bool  // readQuickSQL has left an event out
+	file    int64 // see quickRead
+
 	hasStandby bool // the database has a synchronous standby, which the read must wait for
 }
 
@@ -220,6 +225,10 @@ func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 			}
 			continue
 		}
+		if len(raw) == 0 {
+			res.unusual = true
+			continue
+		}
 		i, err := readItem(raw)
 		if err != nil {
 			return answer{}, fmt.Errorf("read: %w", err)
@@ -260,11 +269,12 @@ func readHead(r *answer, head, anchor string) error {
 	var h struct {
 		Snapshot, Anchor string
 		Version, Timer   int64
-		Searched         int64
+		Searched, File   int64
 		Claims, Highest  []int64
 		Gaps             []int64
 		Shards           []int16
 		Late, Free       int
+		Owners           [][3]int64 // Shards, Claims and Free in one
 	}
 	if err := json.Unmarshal([]byte(head), &h); err != nil {
 		return fmt.Errorf("read: %w", err)
@@ -272,6 +282,10 @@ func readHead(r *answer, head, anchor string) error {
 	if h.Anchor != anchor {
 		return ErrAnchor
 	}
+	for _, o := range h.Owners {
+		h.Shards, h.Claims, h.Free = append(h.Shards, int16(o[0])), append(h.Claims, o[1]), h.Free+int(o[2]) //nolint:gosec // a smallint
+	}
+	r.file = h.File
 	r.Snapshot, r.Version, r.Claims, r.Highest, r.Late = h.Snapshot, h.Version, h.Claims, h.Highest, h.Late
 	r.GapEnds, r.LastTimer, r.FreeShards, r.shards, r.Searched = h.Gaps, h.Timer, h.Free, h.Shards, h.Searched
 	return nil

@@ -86,6 +86,32 @@ func TestPlanMadeWhileTheTablesWereEmptyReadsNoWholeTable(t *testing.T) {
 	require.NotContains(t, plan, `Index Cond: ("position" = `, "all of an index that begins with another column")
 }
 
+func TestTheQuickReadUsesItsIndexWhateverTheStatistics(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	own := NewDirect(dsn, nil)
+	defer own.Close()
+	testkit.Exec(t, own.db, "prepare quick as "+loadSQL(readQuickSQL, postgres.DefaultSchema))
+	for range 2 { // empty, and then with one xid in every row
+		testkit.Exec(t, db, "vacuum analyze millrace.outbox")
+		plan := strings.Join(testkit.Column[string](t, own.db, "explain execute quick('1:1:', '{0}', 1000, 200)"), "\n")
+		require.Contains(t, plan, "outbox_xid_position_idx")
+		require.NotContains(t, plan, "Sort")
+		testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic) select gen_random_uuid(), 'orders' from generate_series(1, 2000)`)
+	}
+}
+
+func TestEventsAreReadIfTheDirectAddressLeadsToAPooler(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	r := newQuickRelay(t, db, testkit.PgBouncer(t, dsn))
+	insertEvent(t, db, "a")
+	require.Equal(testkit.Promise(t), []string{"a"}, r.start(t)())
+	promote(t, db)
+	_, err := r.readRecent(t)
+	require.ErrorIs(t, err, ErrAnchor)
+}
+
 func literals(t *testing.T, args []any) string {
 	t.Helper()
 	list := make([]string, len(args))

@@ -54,9 +54,12 @@ func (r Reader) PlanRecent(p engine.ReadPlan) func(ctx context.Context) (engine.
 		return []any{snapshot, pq.Array(lanes), pq.Array(positions), eventBytes, rangeLimit}
 	}
 	return func(ctx context.Context) (engine.ReadResult, error) {
-		a, err := r.askRecent(ctx, args, p.MaxBytes/rangeLimit)
-		if err != nil {
-			return engine.ReadResult{}, err
+		a, ok := r.askQuick(ctx, snapshot, lanes, positions, p.MaxBytes/rangeLimit)
+		if !ok {
+			var err error
+			if a, err = r.askRecent(ctx, args, p.MaxBytes/rangeLimit); err != nil {
+				return engine.ReadResult{}, err
+			}
 		}
 		if len(a.Items)+a.passed >= rangeLimit {
 			return thorough(ctx)

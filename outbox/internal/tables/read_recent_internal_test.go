@@ -30,7 +30,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 	onPool := NewReader(testkit.Open(t, "postgres", dsn+"&binary_parameters=yes"), nil, postgres.DefaultSchema, register.Anchor)
 	random := rand.New(rand.NewPCG(1, 1))
 	var open []*sql.Tx
-	caughtUp, late := 0, 0
+	caughtUp, late, quickLate := 0, 0, 0
 	for round := range 60 {
 		open = append(open, testkit.Begin(t, db))
 		events, size := 1+random.IntN(12), []int{1, 1, 1, 20_000}[random.IntN(4)]
@@ -53,6 +53,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 		require.True(t, ok)
 		want, err := reader.Plan(p)(t.Context())
 		require.NoError(t, err)
+		reader.quick.unusual.Store(nil)
 		got, err := reader.PlanRecent(p)(t.Context())
 		require.NoError(t, err)
 		require.False(t, want.Whole)
@@ -63,6 +64,9 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 		if got.Whole {
 			caughtUp, late = caughtUp+1, late+got.Late
 		}
+		if got.Whole && reader.quick.unusual.Load() == nil {
+			quickLate += got.Late
+		}
 		pooled, err := onPool.PlanRecent(p)(t.Context())
 		require.NoError(t, err)
 		pooled.Snapshot = got.Snapshot
@@ -72,6 +76,7 @@ func TestReadingRecentTransactionsFindsWhatSearchingEachShardFinds(t *testing.T)
 	require.Nil(t, onPool.function.refused.Load())
 	require.Greater(t, caughtUp, 40)
 	require.Positive(t, late)
+	require.Positive(t, quickLate)
 }
 
 func TestReadingRecentTransactionsNoticesATakeover(t *testing.T) {

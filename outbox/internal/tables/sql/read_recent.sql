@@ -6,7 +6,7 @@
 -- Rows, in any order. One has JSON: snapshot T, anchor, control version, last id of a timer, the claim_version of each shard, and
 -- the number of free shards. Each other row is a committed event: a record as in read.sql, or null if the event is not to be sent.
 -- If there are $5 of them, more may exist, and the caller must use read.sql.
--- The function read_recent has a copy of this statement, and a test compares the two.
+-- The function read_recent has a copy of this statement, and a test compares the two. read_quick.sql is a short form of it.
 -- Indexes: outbox_xid_position_idx, outbox_receipt_batch_pkey, outbox_parked_pkey. read.sql explains the lateral join and its bounds.
 select json_build_object(
          'snapshot', pg_current_snapshot()::text, 'anchor', {{schema}}.anchor(), 'version', (select version from {{schema}}.outbox_control),
