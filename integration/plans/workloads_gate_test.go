@@ -113,7 +113,7 @@ func TestAnEventReadsNoMoreInALargeBacklog(t *testing.T) {
 func (w workload) measure(t *testing.T, rows int, before, after string) (each int, where string) {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
-	setup := "drop function millrace.renew_statistics; alter table millrace.inbox disable trigger keep_erased, drop constraint inbox_valid;" // both slow the inserts
+	setup := "drop function millrace.renew_statistics; alter table millrace.inbox disable trigger keep_erased, drop constraint assert_inbox;" // both slow the inserts
 	for table := range strings.SplitSeq(counted, ", ") {
 		setup += "alter table millrace." + strings.Trim(table, "'") + " set (autovacuum_enabled = off);"
 	}
