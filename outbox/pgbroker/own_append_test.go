@@ -17,13 +17,18 @@ import (
 	"github.com/millrace-go/millrace/outbox/pgbroker"
 )
 
+// appendBehindTheRelay appends b1 without a notification. The relay leaves that event alone, because it is not due.
+const appendBehindTheRelay = `insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('b1', 'orders', 'b', now() + '1 day');
+	select millrace.append_log('orders', '{b1}', 1, millrace.clock(), false, millrace.anchor())`
+
 // process has a relay and subscribers on one Broker. Its database counts the reads of the log.
 type process struct {
 	system
 	*pgbroker.Publisher
-	shared  *pgbroker.Broker
-	between atomic.Pointer[string] // a statement that runs once between the relay's read and its append
-	events  int
+	shared    *pgbroker.Broker
+	between   atomic.Pointer[string] // a statement that runs once between the relay's read and its append
+	events    int
+	stopRelay func()
 }
 
 func newProcess(t *testing.T) *process {
@@ -36,10 +41,10 @@ func newProcess(t *testing.T) *process {
 	p.shared, err = pgbroker.New(p.db, pgbroker.Config{DirectURL: p.consumerDSN}, nil)
 	require.NoError(t, err)
 	p.Publisher = p.shared.Publisher()
-	config := outbox.SubscriberConfig{PollInterval: often, MinBackoff: often, MaxBackoff: often}
+	config := outbox.SubscriberConfig{Lease: 2 * time.Second, PollInterval: often, MinBackoff: often, MaxBackoff: often}
 	relay, err := forwarder.NewForwarder(p.db, p, forwarder.Config{Outbox: config}, nil)
 	require.NoError(t, err)
-	testkit.Run(t, relay)
+	p.stopRelay = testkit.Run(t, relay)
 	return p
 }
 
@@ -116,8 +121,7 @@ func TestAReaderBesideTheRelaySkipsNoAppendOfAnother(t *testing.T) {
 	p := newProcess(t)
 	r := p.join(billing)
 	p.withoutARead(r)
-	p.between.Store(new(`insert into millrace.outbox (event_id, topic, partition_key, deliver_at) values ('b1', 'orders', 'b', now() + '1 day');
-		select millrace.append_log('orders', '{b1}', 1, millrace.clock(), false, millrace.anchor())`))
+	p.between.Store(new(appendBehindTheRelay))
 	p.write(p.db, "b2")
 	r.gets("b1", "b2")
 }
@@ -129,4 +133,39 @@ func TestAReaderBesideTheRelayNoticesAFailover(t *testing.T) {
 	testkit.Exec(t, p.db, `update millrace.incarnation set id = default`)
 	p.write(p.db, "b1")
 	testkit.Eventually(t, func() bool { return len(r.Stats()) == 0 }, time.Minute, often)
+}
+
+func (p *process) awaitListener(statement string) {
+	p.Helper()
+	p.await(`exists (select from pg_stat_activity where datname = current_database() and state = 'idle' and query like '` + statement + `%')`)
+}
+
+func TestAProcessListensAgainWhenItsRelayHasStopped(t *testing.T) {
+	p := newProcess(t)
+	r := p.join(billing)
+	p.withoutARead(r)
+	p.awaitListener("unlisten")
+	p.stopRelay()
+	p.awaitListener("listen")
+	p.send("b1")
+	r.gets("b1")
+}
+
+func TestAReaderFindsWhatWasAppendedWhileItsProcessDidNotListen(t *testing.T) {
+	p := newProcess(t)
+	r := p.join(billing)
+	p.withoutARead(r)
+	p.awaitListener("unlisten")
+	testkit.Exec(t, p.db, appendBehindTheRelay)
+	p.stopRelay()
+	r.gets("b1")
+}
+
+func TestAProcessListensAgainWhenItSharesTheShards(t *testing.T) {
+	p := newProcess(t)
+	r := p.join(billing)
+	p.withoutARead(r)
+	p.awaitListener("unlisten")
+	testkit.Run(t, p.relay())
+	p.awaitListener("listen")
 }

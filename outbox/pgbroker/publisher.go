@@ -45,6 +45,7 @@ func (b *Broker) Publisher() *Publisher { return &Publisher{broker: b, failed: m
 // Produce implements forwarder.Producer. It appends the events before it returns.
 func (p *Publisher) Produce(ctx context.Context, topic string, generation uint64, msgs []*message.Message, onResult func(int, event.Receipt, error)) {
 	sending := tables.SendingOf(ctx)
+	p.broker.muteDuring(sending.Sole)
 	items := sending.ItemsOf(msgs)
 	for done := 0; done < len(msgs); {
 		events, err := len(msgs)-done, event.ErrNotAttempted

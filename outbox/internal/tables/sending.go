@@ -12,6 +12,7 @@ import (
 type Sending struct {
 	Anchor string
 	Items  []*engine.Item
+	Sole   context.Context //nolint:containedctx // ends when another relay may send; nil if one may already
 }
 
 // ItemsOf returns the item of each message, up to the first message that has none. A wrapper of the publisher may pass only some
