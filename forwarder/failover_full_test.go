@@ -74,30 +74,18 @@ func TestAPromotedReplicaWithoutThePrimarysEndIsRelayedWhole(t *testing.T) {
 // restoredDump dumps a database and loads it into a new server. The machine's pg_dump may be newer than the servers.
 func restoredDump(t *testing.T, dsn string) *sql.DB {
 	t.Helper()
-	dump := exec.Command(pgTool(t, "pg_dump"), dsn)
+	dump := exec.Command(testkit.PostgresClient(t, "pg_dump"), dsn)
 	dump.Stderr = t.Output()
 	script, err := dump.Output()
 	require.NoError(t, err)
 	script = bytes.Replace(script, []byte("SET transaction_timeout = 0;"), nil, 1) // unknown before PostgreSQL 17
 
 	fresh := testkit.StartPostgres(t).DSN()
-	load := exec.Command(pgTool(t, "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", fresh)
+	load := exec.Command(testkit.PostgresClient(t, "psql"), "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", fresh)
 	load.Stdin = bytes.NewReader(script)
 	out, err := load.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return testkit.Open(t, "postgres", fresh)
-}
-
-// pgTool returns the path of one of PostgreSQL's client programs.
-func pgTool(t *testing.T, name string) string {
-	t.Helper()
-	if path, err := exec.LookPath(name); err == nil {
-		return path
-	}
-	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/" + name)
-	require.NoError(t, err)
-	require.NotEmpty(t, found, "%s is part of PostgreSQL's client programs", name)
-	return found[len(found)-1]
 }
 
 // ageBy uses up transaction ids until the condition holds, 500 at least.

@@ -49,6 +49,7 @@ func TestNoRoleChangesAnEventOrTheAudit(t *testing.T) {
 		_, err := role.Exec(statement)
 		require.Equal(t, insufficientPrivilege, sqlState(err), statement)
 	}
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic) values ('a', 'orders')")
 	_, err := role.Exec("update millrace.outbox set shard = 1") // what it may is only to lock rows
 	require.Equal(t, "428C9", sqlState(err))
 	for _, purpose := range privilege.Purposes[migrations.Purpose]() {

@@ -199,24 +199,25 @@ func TestAnUpgradeSucceedsWhereTheOwnerCouldNotDoIt(t *testing.T) {
 			i = newInstall(t, "millrace")
 			i.advance(i.as(i.owner), 0, 49)
 			i.exec(obstacle)
-			i.upgrade(run, i.as(i.deploy), 49)
+			logged := i.upgrade(run, i.as(i.deploy), 49)
 			require.Contains(t, i.ownedByOthers(), "inbox_stuck")
+			if strings.HasSuffix(t.Name(), "/up") {
+				require.Contains(t, logged, i.deploy+" owns inbox_stuck")
+				require.Empty(t, i.upgrade(run, i.as(i.deploy), newest), "a start without a migration is silent")
+			}
 		}
 	})
 }
 
-func TestARoleThatIsNoMemberOfTheOwnerKeepsWhatItAdds(t *testing.T) {
+func TestARoleThatIsNoMemberOfTheOwnerCannotChangeTheOutbox(t *testing.T) {
 	t.Parallel()
 	inBothWays(t, func(t *testing.T, run migrate) {
 		i := newInstall(t, "millrace")
 		i.exec("revoke OWNER from DEPLOY; grant all on schema SCHEMA to DEPLOY")
 		i.advance(i.as(i.deploy), 0, 49)
 		i.exec("alter table SCHEMA.outbox owner to OWNER")
-		logged := i.upgrade(run, i.as(i.deploy), 49)
-		require.Contains(t, i.ownedByOthers(), "inbox_stuck")
-		if strings.HasSuffix(t.Name(), "/up") {
-			require.Contains(t, logged, "alter table millrace.inbox_stuck owner to "+i.owner+";")
-			require.Empty(t, i.upgrade(run, i.as(i.deploy), newest), "a start without a migration is silent")
-		}
+		_, err := run(i.as(i.deploy), i.schema, 49)
+		require.ErrorContains(t, err, "must be owner of table outbox")
+		testkit.Exec(t, i.admin, "insert into millrace.outbox (event_id, topic) values ('e', 'orders')")
 	})
 }

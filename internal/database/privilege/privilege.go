@@ -99,7 +99,7 @@ var (
 		startCursor, "log_number_at(text, timestamp with time zone)", "log_receipts(text, bigint, bigint)", "log_unbroken_from(text, bigint)",
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
-		"begin_reading()", "guard_presence()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
+		"begin_reading()", "check_event()", "guard_presence()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
 		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
 	}
 	Functions = slices.Concat(commonFunctions, PrivateFunctions)

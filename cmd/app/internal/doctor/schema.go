@@ -110,7 +110,7 @@ func (e *examination) shardCount(ctx context.Context) (Check, error) {
 		return failed(name, "rows: %d, constraint: %d, events are spread over: %d: events of a shard without row are never sent; restore the rows 0 to %d of outbox_shard with \"millrace migrate up\"",
 			rows, checked.Int64, generated.Int64, generated.Int64-1), nil
 	}
-	return ok(name, "%d, in rows, constraint and generated column", rows), nil
+	return ok(name, "%d, in rows, constraint and the column shard", rows), nil
 }
 
 //go:embed sql/sequence.sql

@@ -1,5 +1,7 @@
 -- Rules that only the tests' databases have as constraints. PostgreSQL parses and plans a CHECK again for every statement, which is too
 -- costly on an event's way. Each name begins with "assert_", so that a test of the schema can leave them out.
+
+-- The trigger check_event must have refused such a row already.
 alter table millrace.outbox add constraint assert_outbox check (
   octet_length(event_id) between 1 and 255 and octet_length(topic) between 1 and 249 and topic !~ '[^a-zA-Z0-9._-]'
   and kind in ('fact', 'command') and event_version > 0 and aggregate_version > 0
