@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 // listen starts a listener and returns once it listens.
@@ -210,6 +211,17 @@ func TestTheConnectionStringIsNeverShown(t *testing.T) {
 func TestEachSchemaHasAChannelThatFits(t *testing.T) {
 	require.Equal(t, "outbox_wake_up_millrace", wakeUpChannel("millrace"))
 	require.Len(t, wakeUpChannel(strings.Repeat("x", 63)), 63)
+}
+
+func TestAnotherSchemaNotifiesOnItsOwnChannel(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	for _, schema := range []string{"order", strings.Repeat("x", 63)} {
+		require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: schema}))
+		l := listen(t, dsn, func(l *listener) { l.config.Channel = wakeUpChannel(schema) })
+		testkit.Exec(t, db, `insert into "`+schema+`".outbox (event_id, topic) values ('a', 'orders')`)
+		hear(t, l)
+	}
 }
 
 func TestAMutedListenerHearsNothingAndWakesTheRelayWhenItListensAgain(t *testing.T) {
