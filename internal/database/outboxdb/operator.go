@@ -77,16 +77,6 @@ func NewOperator(db *sql.DB, config OperatorConfig) (*Operator, error) {
 	return &Operator{db: db, config: config, reader: NewReader(db, config.Schema)}, nil
 }
 
-// uncompiled runs f in a transaction without JIT compilation, which takes longer than the operator's large statements themselves.
-func (o *Operator) uncompiled(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
-	return readCommitted(ctx, o.db, func(ctx context.Context, tx *sql.Tx) error {
-		if err := (postgres.Tx{Planning: postgres.Uncompiled}).Apply(ctx, tx); err != nil {
-			return err
-		}
-		return f(ctx, tx)
-	})
-}
-
 func (o *Operator) sql(statement string) string {
 	return postgres.Statement(statement, o.config.Schema)
 }

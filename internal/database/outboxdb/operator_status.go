@@ -40,7 +40,7 @@ func (o *Operator) stats(ctx context.Context, sent bool) (Totals, error) {
 		return Totals{}, fmt.Errorf("outbox: stats: %w", err)
 	}
 	var t Totals
-	err := o.uncompiled(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
+	err := postgres.Tx{Planning: postgres.Uncompiled}.Run(ctx, o.db, func(tx *sql.Tx) (err error) {
 		t, err = o.totals(ctx, tx, sent)
 		return err
 	})
