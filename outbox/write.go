@@ -97,7 +97,7 @@ func (w *writer) insert(ctx context.Context, tx txcontext.Tx, part insertion) er
 		run.prepared = w.config.Insert
 	}
 	publisher, err := wsql.NewPublisher(run, wsql.PublisherConfig{
-		SchemaAdapter: insertAdapter{SchemaAdapter{Schema: w.config.Schema}, part},
+		SchemaAdapter: insertAdapter{SchemaAdapter{Schema: w.config.Schema}, part, run.prepared != nil},
 	}, watermill.NopLogger{}) // it would log payloads
 	if err != nil {
 		return err

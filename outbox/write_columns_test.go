@@ -88,6 +88,35 @@ func TestTableGivesBackWhatWasPublished(t *testing.T) {
 	}
 }
 
+// A list of plain events has a shorter statement, and one other event needs all columns.
+func TestAListKeepsTheColumnsOfEachEvent(t *testing.T) {
+	t.Parallel()
+	_, dsn := testkit.MigratedDatabase(t)
+	for _, driver := range []string{"postgres", "pgx"} {
+		db := testkit.Open(t, driver, dsn)
+		for want, last := range map[string]message.Metadata{
+			"fact 1":           {},
+			"command 1":        {event.KindKey: event.KindCommand},
+			"fact 2":           {event.VersionKey: "2"},
+			"fact 1 acme":      {event.TenantKey: "acme"},
+			"fact 1 order 7 1": {event.AggregateTypeKey: "order", event.AggregateIDKey: "7", event.AggregateVersionKey: "1"},
+			"fact 1 2999":      {event.DeliverAtKey: "2999-06-01T00:00:00Z"},
+		} {
+			testkit.Exec(t, db, "delete from millrace.outbox")
+			list := []*message.Message{message.NewMessage("a", nil), message.NewMessage("b", []byte{}), message.NewMessage("c", []byte("x"))}
+			list[1].Metadata[event.PartitionKeyKey], list[2].Metadata = "", last
+			write(t, db, func(publisher *outbox.Publisher) error { return publisher.Publish("orders", list...) })
+			for _, msg := range list {
+				got, err := outbox.ReadBack(t.Context(), db, msg.UUID)
+				require.NoError(t, err)
+				requireSame(t, msg, got)
+			}
+			require.Equal(t, []string{"fact 1", "fact 1", want}, testkit.Column[string](t, db, `select concat_ws(' ', kind, event_version,
+				tenant, aggregate_type, aggregate_id, aggregate_version, extract(year from deliver_at)) from millrace.outbox order by position`))
+		}
+	}
+}
+
 func FuzzColumnsGiveBackWhatWasPublished(f *testing.F) {
 	f.Add("id", "order.paid", "event_version", "007", []byte(nil))
 	f.Add("id", "", "partition_key", "", []byte{})

@@ -19,7 +19,7 @@ func TestStatementsAreToldByTheirMarks(t *testing.T) {
 		replayStatement: {"replay.sql"}, purgeStatement: {"inbox.sql"}, takeStatement: {"take.sql", "slice_take.sql"},
 		cleanStatement: {"outbox_delete.sql"}, placeStatement: {"part_store.sql"}, leaseStatement: {"take.sql"}, outcomeStatement: {"end.sql"},
 		appendStatement: {"append.sql"}, fetchStatement: {"read.sql"}, cursorStatement: {"take.sql"}, saveStatement: {"save.sql"},
-		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"}, insertStatement: {"insert.sql", "insert_until_conflict.sql"},
+		markStatement: {"mark.sql", "mark_batch.sql", "mark_skips.sql"}, insertStatement: {"insert.sql", "insert_plain.sql", "insert_until_conflict.sql"},
 	}
 	got := map[statement][]string{}
 	for _, folder := range []string{

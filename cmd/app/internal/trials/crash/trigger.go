@@ -153,6 +153,7 @@ var marks = []struct {
 	{receiptStatement, []string{".outbox_receipt_batch (shard, bucket"}},
 	{parkStatement, []string{".outbox_parked (shard, position, event_id, topic", "u.delay"}},
 	{insertStatement, []string{".outbox (event_id, topic, kind"}},
+	{insertStatement, []string{".outbox (topic, event_id, event_type"}},
 	{asideStatement, []string{"place as materialized", "nullif($9::text, '')", "parked as ("}},
 	{buryStatement, []string{"'dead', $5::integer, 1"}},
 	{leaseStatement, []string{".take_call($3"}},
