@@ -62,6 +62,9 @@ type mixed struct {
 	values          context.Context //nolint:containedctx // the same
 }
 
+// AfterFunc lets package context watch c without a goroutine. A driver watches the context of each statement.
+func (c mixed) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(c.Context, f) }
+
 func (c mixed) Value(name any) any {
 	switch name.(type) {
 	case key:

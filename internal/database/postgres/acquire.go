@@ -28,6 +28,11 @@ const (
 // own goroutine, which can be left behind. It ends with connect_timeout, with the server's answer, or when TCP gives up.
 // Without connect_timeout, lib/pq can also block when it cancels a prepared statement.
 func acquire(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
+	if behind := StateOf(db).unhooked; behind != nil && behind.Stat().IdleConns() > 0 {
+		if conn, err := acquireIdle(ctx, db); !errors.Is(err, ErrSilent) {
+			return conn, err
+		}
+	}
 	for ctx.Err() == nil {
 		conn, err := acquireWithinBound(ctx, db)
 		if !errors.Is(err, ErrSilent) || !Exhausted(db) {
@@ -35,6 +40,27 @@ func acquire(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// acquireIdle asks a pgx pool that has an idle connection. Such a pool obeys its context, so the request needs no goroutine,
+// and wakes no second thread. After patience, acquireIdle returns ErrSilent.
+func acquireIdle(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
+	bounded, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	conn, err := db.Conn(bounded)
+	(&request{db: db}).finish(err == nil)
+	switch {
+	case err == nil:
+		return conn, nil
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case bounded.Err() == nil:
+		return nil, err
+	}
+	if !Exhausted(db) { // otherwise another caller has taken the idle connection
+		go checkIdle(db) //nolint:gosec // it serves all callers of the pool, and has its own time limit
+	}
+	return nil, ErrSilent
 }
 
 func acquireWithinBound(ctx context.Context, db *sql.DB) (*sql.Conn, error) {

@@ -19,6 +19,8 @@ func OpenOn(pool *pgxpool.Pool) *sql.DB {
 	connector, limit := pipelined(pool, h), int(config.MaxConns)
 	if config.PrepareConn != nil || config.BeforeAcquire != nil || config.AfterRelease != nil { //nolint:staticcheck // pgx still calls BeforeAcquire
 		connector, limit = timedConnector{connector, state}, 0
+	} else {
+		state.unhooked = pool
 	}
 	db := sql.OpenDB(connector)
 	h.db = db
