@@ -51,6 +51,13 @@ func TestDebeziumAsCarrier(t *testing.T) {
 			run(t, newShop(t, server))
 		})
 	}
+	// With one shard, the column shard is not generated, so the slot has it too.
+	for name, run := range map[string]func(*testing.T, *shop){"switches": switchesUnderLoad, "restored rows": restoredRows} {
+		t.Run(name+" with one shard", func(t *testing.T) {
+			t.Parallel()
+			run(t, newShopWith(t, server, 1))
+		})
+	}
 }
 
 func switchesUnderLoad(t *testing.T, s *shop) {

@@ -50,6 +50,11 @@ type shop struct {
 
 func newShop(t *testing.T, server string) *shop {
 	t.Helper()
+	return newShopWith(t, server, 4)
+}
+
+func newShopWith(t *testing.T, server string, shards int) *shop {
+	t.Helper()
 	s := &shop{t: t, name: "shop_" + uuid.NewString()[:8], topic: testkit.Topic(t, 3), kafka: kafka.Connection{Brokers: testkit.Kafka(t)}}
 	admin := testkit.Open(t, "postgres", server)
 	testkit.Exec(t, admin, "create role "+s.name+" login replication password '"+testkit.RolePassword+"'")
@@ -59,7 +64,7 @@ func newShop(t *testing.T, server string) *shop {
 	address.Path = "/" + s.name
 	s.dsn = address.String()
 	s.db = testkit.Open(t, "postgres", testkit.Login(t, s.dsn, s.name, testkit.RolePassword))
-	require.NoError(t, migrations.Up(t.Context(), s.db, migrations.Config{Shards: 4}))
+	require.NoError(t, migrations.Up(t.Context(), s.db, migrations.Config{Shards: shards}))
 	s.producer, err = s.kafka.NewClient(nil)
 	require.NoError(t, err)
 	t.Cleanup(s.producer.Close)
