@@ -4,7 +4,7 @@
 -- $12 positions name the page's events.
 -- One row: JSON {rows, sent, placed, kept, shard, position, events}. Sent counts the page's events of the topic, placed those with an
 -- offset, and kept their records in the part of the topic that retention has cleaned.
--- Indexes: outbox_shard_position_key, and of each event outbox_receipt_batch_pkey, ledger_resend_position_idx.
+-- Indexes: outbox_shard_position_key, outbox_receipt_batch_pkey, and of each event ledger_resend_position_idx.
 with page as materialized (
   select o.shard, o.position, o.event_id, o.topic, o.event_type, o.partition_key, o.created_at, o.deliver_at, coalesce(octet_length(o.payload), 0) as bytes,
          case when o.payload is null then o.metadata -> 'millrace_erased' end as erasure
@@ -15,11 +15,15 @@ with page as materialized (
           union all
           select o.* from unnest($11::smallint[], $12::bigint[]) u(shard, position)
            cross join lateral (select * from {{schema}}.outbox o where o.shard = u.shard and o.position = u.position offset 0) o) o
+), receipt as materialized (
+  select distinct on (shard, position) * from {{page_receipts}} r
+   where pg_visible_in_snapshot(xid, $1::text::pg_snapshot)
+   order by shard, position, id
 ), sent as (
   select p.*, coalesce(x.kafka_partition, r.partition) as partition, coalesce(x.kafka_offset, r."offset") as "offset", r.sent_at,
          r.partition as first_partition, r."offset" as first_offset, x.kafka_offset is not null as resent
     from page p
-   cross join lateral {{first_visible_receipt}} r
+    join receipt r on r.shard = p.shard and r.position = p.position
     left join lateral (
          select x.kafka_partition, x.kafka_offset from {{schema}}.ledger_resend x
           where x.shard = p.shard and x.position = p.position and x.result = 'sent' order by x.sent_at desc limit 1) x on true
