@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -73,6 +74,11 @@ const presentEnds logEnds = ""
 
 // readLogConsumers counts only the unread events before the ends.
 func readLogConsumers(ctx context.Context, db postgres.Querier, schema string, ends logEnds) (all []LogConsumer, err error) {
-	err = scanJSON(postgres.QueryRow(ctx, db, postgres.Statement(brokerConsumersSQL, schema), string(ends)), &all)
+	rows, err := postgres.CollectPlanned(ctx, db, postgres.Uncompiled, func(text *[]byte) []any { return []any{text} },
+		postgres.Statement(brokerConsumersSQL, schema), string(ends))
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(rows[0], &all)
 	return all, err
 }

@@ -145,3 +145,22 @@ func TestSwitchToKafkaNamesEveryBadField(t *testing.T) {
 		require.ErrorContains(t, err, field)
 	}
 }
+
+// The estimate grows with the log, and compiling takes a hundred times as long as running.
+func TestTheLogsConsumersAreReadWithoutJIT(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	require.NoError(t, eventlog.Require(t.Context(), db, "millrace", true))
+	testkit.Exec(t, db, readingSQL, "mail", "orders")
+	// The planner calls an immutable function for each statement that reads the view.
+	testkit.Exec(t, db, `create function uncompiled() returns boolean language plpgsql immutable as $$
+		begin
+		  if current_setting('jit')::boolean then raise 'a plan may be compiled'; end if;
+		  return true;
+		end $$;
+		alter table millrace.outbox_log rename to logged;
+		create view millrace.outbox_log as select * from millrace.logged where uncompiled()`)
+	status, err := carriers.ReadBrokerStatus(t.Context(), db, "")
+	require.NoError(t, err)
+	require.Len(t, status.Consumers, 1)
+}
