@@ -400,3 +400,10 @@ func TestRolesWithLeastPrivilegesMissNothingAndEachMissingGrantIsNamed(t *testin
 		})
 	}
 }
+
+// With one shard, the column shard has a default instead of a generated expression.
+func TestOneShardIsCounted(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	require.Equal(t, "1, in rows, constraint and the column shard", newPatient(t).examine()["schema.shards"].Detail)
+}
