@@ -139,7 +139,7 @@ func (k *Kit) advance(ctx context.Context, left time.Duration) error {
 	}
 }
 
-// moveClock leaves Millrace's own clock in place until a test first needs another.
+// moveClock moves the database's clock ahead. Only its first call replaces Millrace's function clock.
 func (k *Kit) moveClock(ctx context.Context, step time.Duration) error {
 	if !k.hasClock {
 		if _, err := postgres.Exec(ctx, k.db, k.statement(clockSQL)); err != nil {

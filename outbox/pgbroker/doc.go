@@ -13,7 +13,7 @@ package pgbroker
 //   - If an append fails, the publisher refuses the rest of its generation.
 //   - A relay of another broker could send the events. So the first program stores the broker, and a trigger refuses other relays.
 //   - A deleted event's id can be used again. So a row of the log has the time of its youngest event, and ignores younger ones.
-//   - The cursor passes an event that was erased or deleted. The relay may still have its content, so a reader takes events from the
+//   - The cursor skips an event that was erased or deleted. The relay may still have its content, so a reader takes events from the
 //     relay's memory only if the append has found them intact.
 //   - Retention could overtake a new consumer. So every event from the cursor's start on waits for it.
 //   - Retention can keep single old events, such as dead letters. So a new cursor starts after the last deleted event that was sent

@@ -46,7 +46,7 @@ func (b *Broker) muteDuring(sole context.Context) {
 	})
 }
 
-// applyMute needs mu.
+// applyMute mutes the listener while this process's relay has every shard. The caller holds mu.
 func (b *Broker) applyMute() {
 	if b.listener != nil {
 		b.listener.Mute(b.sole != nil && b.sole.Err() == nil)

@@ -43,7 +43,7 @@ func (b *Broker) beginAppend(topic, anchor string) *ownAppend {
 	return own
 }
 
-// confirm copies the items, because they stay the relay's.
+// confirm copies the items, because the relay still owns them.
 func (a *ownAppend) confirm(items []*engine.Item, end int64, at time.Time) {
 	a.first, a.at, a.items = end-int64(len(items)), at, make([]engine.Item, len(items))
 	for i, item := range items {
@@ -51,7 +51,7 @@ func (a *ownAppend) confirm(items []*engine.Item, end int64, at time.Time) {
 	}
 }
 
-// recordsOf returns what a read from a number on would return, or nothing if the append does not tell that.
+// recordsOf returns the append's events as a read would. It returns none if the append is late, unconfirmed, or does not begin at from.
 func (s *logSubscription) recordsOf(ctx context.Context, a *ownAppend, anchor string, from int64) []keyqueue.Record {
 	select {
 	case <-a.answered:

@@ -132,7 +132,8 @@ const (
 // rights is the only list of what each purpose may do, apart from commonFunctions. The database refuses everything else.
 //
 // Locking a row needs the right to update one of its columns. A role that only locks gets a harmless column: outbox.shard is
-// generated, a constraint keeps ledger_control.one true, and inbox_key.since decides nothing. Retention's inbox.consumer is the exception.
+// generated or guarded by the trigger check_event, a constraint keeps ledger_control.one true, and inbox_key.since decides nothing.
+// Retention's inbox.consumer is the exception.
 var rights = map[string][]Right{
 	"writer": slices.Concat(
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),

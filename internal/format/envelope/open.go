@@ -78,7 +78,7 @@ func content(topic string, msg *message.Message) (string, *message.Message, erro
 	if msg == nil || msg.Metadata[event.IDKey] != "" {
 		return topic, msg, nil
 	}
-	// Unwrap and otherFormat search for three names that all have this part. One search is enough for most payloads.
+	// Unwrap and otherFormat search for three names that all contain "estination". One search is enough for most payloads.
 	if topic != DefaultTopic && !bytes.Contains(msg.Payload, []byte("estination")) {
 		return topic, msg, nil
 	}

@@ -37,6 +37,6 @@ func peakRSS(pid int) (int64, error) {
 func processCPU(pid int) (time.Duration, error) {
 	const scheduled = 2 // the kind of clock that clock_getcpuclockid(3) names
 	var used unix.Timespec
-	err := unix.ClockGettime(int32(^pid<<3|scheduled), &used) //nolint:gosec // an id has at most 22 bits
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &used) // an id has at most 22 bits
 	return time.Duration(used.Nano()), err
 }

@@ -156,7 +156,7 @@ type answer struct {
 	passed int     // counts the rows that stand for an event that is not to be sent; they use up the row limit too
 
 	unusual bool  // readQuickSQL has left an event out
-	file    int64 // see quickRead
+	file    int64 // see quickRead.file
 
 	hasStandby bool // the database has a synchronous standby, which the read must wait for
 }

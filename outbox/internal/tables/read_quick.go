@@ -16,13 +16,14 @@ var readQuickSQL string
 // more of its kind are likely.
 const quickPause = time.Minute
 
-// quickRead is the read of recent transactions for ordinary events. It costs the database half as much as readRecentSQL.
+// quickRead is the read of recent transactions that leaves out unusual events: large, delayed and possibly copied ones. It costs the
+// database half as much as readRecentSQL.
 //
 // It runs only on the relay's own connection, because it leaves the anchor in a setting of the database session. The thorough reads and
 // all writes still ask for the anchor itself.
 type quickRead struct {
 	query   string
-	file    atomic.Int64 // of the anchor's table, at the last read
+	file    atomic.Int64 // the file of the anchor's table at the last read; a restore changes it
 	unusual atomic.Pointer[time.Time]
 }
 

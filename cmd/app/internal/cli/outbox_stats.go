@@ -70,7 +70,7 @@ func newOutboxStats(a *app) *cobra.Command {
 
 Timers are counted apart. A timer is overdue if no relay runs, a transaction holds its aggregate, or the outbox refuses its event.
 
-Counting the sent events reads the whole history. With --unsent, the command is quick at any size.
+Counting the sent events reads the whole history. With --unsent, the command reads only the unsent events.
 For a dashboard, use /metrics of "millrace run".`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {

@@ -1,5 +1,5 @@
 -- Rules that only the tests' databases have as constraints. PostgreSQL parses and plans a CHECK again for every statement, which is too
--- costly on an event's way. Each name begins with "assert_", so that a test of the schema can leave them out.
+-- costly in production. Each name begins with "assert_", so that a test of the schema can leave them out.
 
 -- The trigger check_event must have refused such a row already.
 alter table millrace.outbox add constraint assert_outbox check (
