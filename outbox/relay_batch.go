@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"bytes"
 	"context"
 	"sync/atomic"
 
@@ -15,6 +16,7 @@ type batch struct {
 	events *engine.Batch
 	ctx    context.Context //nolint:containedctx // it ends with the lease, not with a call
 	ended  chan struct{}
+	toLog  bool // PostgreSQL is the broker
 
 	answered *atomic.Bool // of the session's turn
 }
@@ -35,6 +37,9 @@ func (b *batch) Message(i int) (*message.Message, error) {
 	msg, err := b.events.Items[i].Outgoing()
 	if err != nil {
 		return nil, err
+	}
+	if b.toLog { // readers of the log may get the item's payload, and a wrapper of the publisher may change the message's
+		msg.Payload = bytes.Clone(msg.Payload)
 	}
 	msg.SetContext(b.ctx)
 	return msg, nil

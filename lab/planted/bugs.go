@@ -1,7 +1,7 @@
 package main
 
 // The statement that runs before a batch is handed to its publisher.
-const beforeSending = "		if !b.Reported() {\n			s.emit(s, &batch{events: b, ctx: ctx, answered: &s.turn.answered})\n		}\n"
+const beforeSending = "		if !b.Reported() {\n			s.emit(s, &batch{events: b, ctx: ctx, toLog: s.sub.toLog, answered: &s.turn.answered})\n		}\n"
 
 // The fence of receipts and of parked rows: the same lines in two statements.
 const fence = "on s.shard = t.shard and s.claim_id = t.claim_id and s.claim_version = t.claim_version"

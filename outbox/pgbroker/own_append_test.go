@@ -27,6 +27,7 @@ type process struct {
 	*pgbroker.Publisher
 	shared    *pgbroker.Broker
 	between   atomic.Pointer[string] // a statement that runs once between the relay's read and its append
+	spoils    atomic.Bool            // Produce overwrites the payloads
 	events    int
 	stopRelay func()
 }
@@ -52,6 +53,11 @@ func (p *process) Produce(ctx context.Context, topic string, generation uint64, 
 	if statement := p.between.Swap(nil); statement != nil {
 		if _, err := p.db.Exec(*statement); err != nil {
 			p.Error(err)
+		}
+	}
+	if p.spoils.Load() {
+		for _, msg := range msgs {
+			clear(msg.Payload)
 		}
 	}
 	p.Publisher.Produce(ctx, topic, generation, msgs, onResult)
@@ -99,6 +105,13 @@ func TestAReaderBesideTheRelayGetsTheSameWithoutARead(t *testing.T) {
 		require.Equal(t, want, got)
 		clear(msg.Payload) // the next reader has its own
 	}
+}
+
+func TestAReaderBesideTheRelayGetsNoPayloadThatAWrapperOfThePublisherHasChanged(t *testing.T) {
+	p := newProcess(t)
+	p.spoils.Store(true)
+	msg := p.withoutARead(p.join(billing))[0]
+	require.Equal(t, msg.UUID, string(msg.Payload))
 }
 
 func TestAReaderBesideTheRelayGetsNoEventThatWentBeforeItsAppend(t *testing.T) {
