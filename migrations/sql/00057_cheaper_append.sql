@@ -1,4 +1,4 @@
--- Makes an append to the log cheaper, and lets it spare the readers in its own process their read. This migration locks no table.
+-- Makes an append to the log cheaper, and lets readers in the same process take its events from memory. This migration locks no table.
 
 -- +goose Up
 
@@ -40,7 +40,7 @@ begin
     exit when found;
   end loop;
   if current_setting('millrace.confirm_append', true) = 'true' then
-    -- An erased event has no payload. Nor has a tombstone, which is therefore read.
+    -- An erased event has no payload. A tombstone has none either, so readers get it from the table.
     perform from {{schema}}.outbox o where o.event_id = any(ids) and (o.payload is not null and o.created_at <= youngest) is true;
     get diagnostics intact = row_count;
     if intact = cardinality(ids) then

@@ -12,7 +12,7 @@ declare
   woken text;
   ignored boolean;
 begin
-  -- A long transaction would collect locks, so it notes its first one in a setting. That is costly, so its first 50 ms go without.
+  -- A long transaction would collect locks, so it notes its first one in a setting. That is costly, so its first 50 ms skip it.
   if date_bin(interval '50 ms', {{schema}}.clock(), now()) <> now() then
     woken := pg_catalog.concat('millrace.woken_', tg_relid);
     if current_setting(woken, true) = 'on' then

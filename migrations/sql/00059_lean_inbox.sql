@@ -1,5 +1,5 @@
 -- A handler's transaction pays for no CHECK. PostgreSQL parses and plans one again for every statement. Only Millrace writes the inbox,
--- and it checks names and ids first. No table is scanned or rewritten.
+-- and it checks names and ids first. This migration locks inbox briefly, and reads no row.
 
 -- +goose Up
 -- The function inbox_valid stays, because the previous release is not ready without it.

@@ -3,7 +3,7 @@
 
 -- +goose Up
 
--- Refuses an invalid event as the constraint outbox_valid did, and does the work of durable for an INSERT.
+-- Refuses an invalid event with the error of a CHECK named outbox_valid, and makes the commit wait for the disk.
 -- With several shards, the column shard is generated, and still null here.
 -- +goose StatementBegin
 create function {{schema}}.check_event() returns trigger language plpgsql as $$
