@@ -60,7 +60,8 @@ func (s *stepped) answers(id string, err error) *stepped {
 func stepThrough(t *testing.T, parallelism int, ids string, steps func(send func() *stepped)) {
 	t.Helper()
 	db := testkit.Migrated(t)
-	testkit.Exec(t, db, "alter table millrace.outbox alter shard drop expression") // the first read takes 16 events of each shard, in their order
+	testkit.Exec(t, db, "alter table millrace.outbox alter shard drop expression, disable trigger check_event")
+	// The first read takes 16 events of each shard, in their order.
 	testkit.Exec(t, db, `insert into millrace.outbox (shard, event_id, topic, partition_key, metadata)
 		select (n - 1) / 16, id, 'orders', nullif(trim(rtrim(id, '123!'), '_'), '-'),
 		       case when id like '%!' then '{"a": 1}' when left(id, 1) = '_' then '{"partition_key": ""}' else '{}' end::jsonb
