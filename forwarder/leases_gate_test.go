@@ -170,11 +170,12 @@ func TestRelayThatLostItsLeaseWithWorkInFlightSettlesNothing(t *testing.T) {
 	require.Positive(t, second.Stats().Takeovers)
 	close(proceed)
 
+	// A read can be fenced before that batch arrives, so wait for both.
+	eventually(t, func() bool { return wire.count() > 80 }, "the batch that hung is sent twice")
 	eventually(t, func() bool { return first.Stats().Fenced > 0 }, "what came back late is refused")
 	sharing(t, db, 1, 0)
 	require.Equal(t, sent, first.Stats().Sent)
 	require.Equal(testkit.Promise(t), 80, inOrder(t, &wire.recorder))
-	require.Greater(t, wire.count(), 80, "the batch that hung was sent twice")
 	require.Equal(testkit.Promise(t), 80, receipts(t, db))
 	for version := 41; version <= 45; version++ {
 		publish(t, db, "orders", orderEvent(1, version), orderEvent(2, version))
