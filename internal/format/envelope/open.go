@@ -78,8 +78,8 @@ func content(topic string, msg *message.Message) (string, *message.Message, erro
 	if msg == nil || msg.Metadata[event.IDKey] != "" {
 		return topic, msg, nil
 	}
-	// Unwrap and otherFormat search for three names that all contain "estination". One search is enough for most payloads.
-	if topic != DefaultTopic && !bytes.Contains(msg.Payload, []byte("estination")) {
+	// Unwrap and otherFormat search for three names that all contain "tination". One search is enough for most payloads.
+	if topic != DefaultTopic && !bytes.Contains(msg.Payload, []byte("tination")) {
 		return topic, msg, nil
 	}
 	destination, inner, ok := Unwrap(msg.Payload)
