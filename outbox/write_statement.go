@@ -4,7 +4,6 @@ package outbox
 
 import (
 	_ "embed"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -45,19 +44,13 @@ func isPlain(s *stored.Event) bool {
 
 // plain builds a shorter INSERT, because each parameter costs time in the driver and in PostgreSQL.
 func (in insertion) plain(schema string) wsql.Query {
-	before := postgres.Statement(insertPlainSQL, schema)
-	text := append(make([]byte, 0, len(before)+len(in.rows)*(plainCount+1)*len(", $1234")), before...)
-	args := append(make([]any, 0, 1+plainCount*len(in.rows)), in.rows[0].Topic) // all rows have one topic
+	v := newValues(postgres.Statement(insertPlainSQL, schema), (1+plainCount)*len(in.rows))
+	v.args = append(v.args, in.rows[0].Topic) // all rows have one topic
 	for i := range in.rows {
 		s := &in.rows[i]
-		text = append(text, "($1"...)
-		for _, arg := range [plainCount]any{s.EventID, s.EventType, keyOf(s), postgres.Nullable(s.Payload), s.MetadataText()} {
-			args = append(args, arg)
-			text = strconv.AppendInt(append(text, ", $"...), int64(len(args)), 10)
-		}
-		text = append(text, "),"...)
+		v.addRow("($1, ", s.EventID, s.EventType, keyOf(s), postgres.Nullable(s.Payload), s.MetadataText())
 	}
-	return wsql.Query{Query: string(text[:len(text)-1]), Args: args}
+	return v.query("")
 }
 
 // full builds the INSERT with all columns.
@@ -65,24 +58,42 @@ func (in insertion) full(schema string) wsql.Query {
 	return in.between(postgres.Statement(insertSQL, schema), "")
 }
 
-// between builds a statement from three parts: the text before, a list "($1, $2, ...)" for each row, and the text after.
+// between builds a statement from three parts: the text before, a list of all columns for each row, and the text after.
 func (in insertion) between(before, after string) wsql.Query {
-	text := slices.Grow([]byte(before), columnCount*len(in.rows)*len(", $1234"))
-	args := make([]any, 0, columnCount*len(in.rows))
+	v := newValues(before, columnCount*len(in.rows))
 	for i := range in.rows {
 		s := &in.rows[i]
-		for column := range columnCount {
-			separator := ", $"
-			if column == 0 {
-				separator = "($"
-			}
-			text = strconv.AppendInt(append(text, separator...), int64(columnCount*i+column+1), 10)
-		}
-		text = append(text, "),"...)
-		args = append(args, s.EventID, s.Topic, s.Kind, orNull(s.AggregateType), orNull(s.AggregateID), orNull(s.AggregateVersion),
+		v.addRow("(", s.EventID, s.Topic, s.Kind, orNull(s.AggregateType), orNull(s.AggregateID), orNull(s.AggregateVersion),
 			s.EventType, s.EventVersion, orNull(s.Tenant), keyOf(s), postgres.Nullable(s.Payload), s.MetadataText(), orNull(s.DeliverAt))
 	}
-	return wsql.Query{Query: strings.TrimSuffix(string(text), ",") + after, Args: args}
+	return v.query(after)
+}
+
+// values is a statement that ends in the lists "($1, $2),($3, $4)," and has their arguments.
+type values struct {
+	text []byte
+	args []any
+}
+
+func newValues(before string, parameters int) values {
+	text := make([]byte, 0, len(before)+parameters*len(", $1234"))
+	return values{append(text, before...), make([]any, 0, parameters)}
+}
+
+// addRow adds a list that begins with opening, and continues with a parameter for each argument.
+func (v *values) addRow(opening string, args ...any) {
+	separator := opening
+	for _, arg := range args {
+		v.args = append(v.args, arg)
+		v.text = append(append(v.text, separator...), '$')
+		v.text = strconv.AppendInt(v.text, int64(len(v.args)), 10)
+		separator = ", "
+	}
+	v.text = append(v.text, "),"...)
+}
+
+func (v *values) query(after string) wsql.Query {
+	return wsql.Query{Query: strings.TrimSuffix(string(v.text), ",") + after, Args: v.args}
 }
 
 // keyOf returns a plain value, because drivers take a slower path for an sql.NullString.
