@@ -55,6 +55,7 @@ func TestDatabaseThatOnlyReadsIsOneOutage(t *testing.T) {
 	publish(t, db, "orders", orderEvent(1, 1))
 	eventually(t, func() bool { return f.Stats().DatabaseErrors > 20 }, "no failures")
 	require.Len(t, log.Texts("The database"), 1)
+	require.Len(t, log.Texts("The database refuses the relay"), 1, "this database does answer")
 	testkit.Exec(t, db, "alter table millrace.outbox_receipt_batch drop constraint refuses")
 	eventually(t, func() bool { return len(log.Texts("The database answers again")) == 1 }, "the end is not logged")
 }

@@ -80,7 +80,8 @@ func TestSixRelaysRaceQuietly(t *testing.T) {
 	}
 	requireAscending(t, s.wire())
 	require.Empty(t, s.logs.Matching(func(line string) bool {
-		return strings.Contains(line, "40001") || strings.Contains(line, "40P01") || strings.Contains(line, "does not answer")
+		return strings.Contains(line, "refuses the relay") || strings.Contains(line, "does not answer") ||
+			strings.Contains(line, "40001") || strings.Contains(line, "40P01")
 	}))
 
 	name := s.column("select current_database()")[0]
