@@ -33,7 +33,7 @@ import (
 type External struct {
 	// DB is the database of the inbox; required.
 	DB *sql.DB
-	// Schema is the schema of the inbox. Default: "millrace".
+	// Schema is the schema of the inbox. Default: that of the consumer whose handler the context comes from, or else "millrace".
 	Schema string
 	// Consumer names the consumer that makes the call. Default: the consumer whose handler the context comes from. Set it only outside
 	// a handler. If a handler sets the name of another consumer, Do uses this name, but logs an error, because both consumers would
@@ -151,13 +151,15 @@ func (x External) aggregate(ctx context.Context) []byte {
 	return nil
 }
 
-// nameConsumer sets the default Consumer. It keeps another name, because changing it would change the keys of calls that have begun.
+// nameConsumer sets the default Consumer and Schema. It keeps another name, because changing it would change the keys of calls that
+// have begun.
 func (x *External) nameConsumer(ctx context.Context) {
-	switch scope := nesting.HandlerOf(ctx); {
-	case scope == nil:
-	case x.Consumer == "":
-		x.Consumer = scope.Handler.Consumer
-	case x.Consumer != scope.Handler.Consumer:
+	scope := nesting.HandlerOf(ctx)
+	if scope == nil {
+		return
+	}
+	x.Consumer, x.Schema = cmp.Or(x.Consumer, scope.Handler.Consumer), cmp.Or(x.Schema, scope.Handler.Schema)
+	if x.Consumer != scope.Handler.Consumer {
 		nesting.ReportName(scope, x.Consumer)
 	}
 }

@@ -311,6 +311,22 @@ func TestAPlainHandlerCallsUnderTheIDOfItsEvent(t *testing.T) {
 	require.Equal(t, consumer+" e-1 charge done receipt t", effects(t, db))
 }
 
+func TestACallIsRecordedInTheSchemaOfItsHandler(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t) // the default schema belongs to a neighbour
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: "billing"}))
+	for id, schema := range map[string]string{"unset": "", "named": "millrace"} {
+		_, err := middleware.Dedup{DB: db, Schema: "billing", Consumer: consumer}.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			_, err := handlers.External{DB: db, Schema: schema}.Do(msg.Context(), "charge",
+				func(context.Context, string) ([]byte, error) { return []byte("receipt"), nil })
+			return nil, err
+		})(paid(id, 1))
+		require.NoError(t, err)
+	}
+	require.Equal(t, consumer+" named charge done receipt t", effects(t, db))
+	require.Equal(t, "unset", testkit.Scan[string](t, db, "select string_agg(event_id, ', ') from billing.external_effect"))
+}
+
 func TestConsumersThatShareOneValueEachCallOrAreTold(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]struct{ calls, errors int }{"": {4, 0}, "billing": {2, 1}} {
