@@ -89,8 +89,8 @@ type SubscriberConfig struct {
 
 	// SessionTimeout is how long the group waits for a silent member before it reassigns the member's partitions. By default,
 	// brokers require at least 6 s. Default: 45 s. In a pipeline, other members usually remove a killed member within seconds.
-	// They cannot with ConsumeOnly or behind a pooler, so set 10 s there. A process that is frozen or cut off for that long then
-	// loses its partitions.
+	// They cannot with ConsumeOnly or behind a pooler, so set 10 s there. A process that is frozen or cut off for about 7 s can
+	// then lose its partitions, because its last heartbeat may be 3 s old.
 	SessionTimeout time.Duration
 
 	// InstanceID names this process in its group, which Kafka calls static membership. After a kill, a process with the same

@@ -9,7 +9,7 @@ import (
 const JoinLimit = 15 * time.Second
 
 // SessionAdvice says how to shorten a group's wait for a killed member, and what that costs.
-const SessionAdvice = "A SessionTimeout of 10 s shortens that wait, but a process that is frozen or cut off for 10 s then loses its partitions"
+const SessionAdvice = "A SessionTimeout of 10 s shortens that wait, but a process that is frozen or cut off for 7 s can then lose its partitions"
 
 // JoinWait says how long one subscription has waited to join its group.
 type JoinWait struct {
