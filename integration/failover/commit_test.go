@@ -115,14 +115,20 @@ func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
 			})
 		},
 	} {
-		ctx, cancel := context.WithCancel(t.Context())
-		result := make(chan error, 1)
-		go func() { result <- call(ctx) }()
-		testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'")
-		cancel()
-		results[name] = testkit.Receive(t, result)
+		for try := 1; ; try++ { // the second signal of a cancel can miss the trigger's handlers, and then the COMMIT fails
+			ctx, cancel := context.WithCancel(t.Context())
+			result := make(chan error, 1)
+			go func() { result <- call(ctx) }()
+			testkit.AwaitQuery(t, db, 1, patience, tick, "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'")
+			cancel()
+			results[name] = testkit.Receive(t, result)
+			if testkit.Scan[int](t, db, "select count(*) from millrace.outbox") == len(results) {
+				break
+			}
+			require.Error(testkit.Promise(t), results[name], "%s has confirmed a COMMIT that failed", name)
+			require.Less(t, try, 10, "%s: %v", name, results[name])
+		}
 	}
-	require.Equal(t, len(results), testkit.Scan[int](t, db, "select count(*) from millrace.outbox"), "%v", results)
 	return results
 }
 
