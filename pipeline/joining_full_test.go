@@ -29,7 +29,7 @@ func TestHealthAndTheLogNameAConsumerThatWaitsForAKilledMember(t *testing.T) {
 
 	require.Eventually(t, func() bool { err = p.Health(t.Context()); return err != nil }, patience, 100*time.Millisecond)
 	require.Regexp(t, "^pipeline: consumer "+consumer+`: it has waited \d+s to join its group: .*InstanceID.*$`, err.Error())
-	require.Regexp(t, "SessionTimeout of 10 s.*loses its partitions", err.Error())
+	require.Regexp(t, "SessionTimeout of 10 s.*7 s can then lose its partitions", err.Error())
 	require.Eventually(t, func() bool {
 		lines := log.Captured()
 		says := func(text string) func(watermill.CapturedMessage) bool {

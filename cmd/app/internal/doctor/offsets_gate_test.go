@@ -43,7 +43,7 @@ func TestADeadMemberIsNamed(t *testing.T) {
 	}
 	require.False(t, named("-1 hour"))
 	require.True(t, named("20 seconds"))
-	require.Regexp(t, "SessionTimeout of 10 s.*loses its partitions", p.examine()["consumer.members"].Detail)
+	require.Regexp(t, "SessionTimeout of 10 s.*7 s can then lose its partitions", p.examine()["consumer.members"].Detail)
 
 	testkit.Client(t, kgo.WithContext(t.Context()), kgo.ConsumerGroup(group), kgo.ConsumeTopics(p.topic)) // its successor
 	require.Eventually(t, func() bool { return named("-1 hour") }, time.Minute, 50*time.Millisecond)
