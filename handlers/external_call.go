@@ -86,7 +86,7 @@ func (x External) Validate() error {
 // deadline of ctx has passed, Do gives up with inbox.ErrInfrastructure, which does not count as a failed attempt.
 func (x External) Do(ctx context.Context, step string, call func(ctx context.Context, key string) (outcome []byte, err error)) ([]byte, error) {
 	x.identify(ctx)
-	x.nameConsumer(ctx)
+	x.takeDefaults(ctx)
 	if err := x.check(step); err != nil {
 		return nil, err
 	}
@@ -151,9 +151,9 @@ func (x External) aggregate(ctx context.Context) []byte {
 	return nil
 }
 
-// nameConsumer sets the default Consumer and Schema. It keeps another name, because changing it would change the keys of calls that
-// have begun.
-func (x *External) nameConsumer(ctx context.Context) {
+// takeDefaults fills an empty Consumer and Schema from the running handler. It keeps a Consumer that differs from the handler's, because
+// a change would change the keys of calls that have begun.
+func (x *External) takeDefaults(ctx context.Context) {
 	scope := nesting.HandlerOf(ctx)
 	if scope == nil {
 		return
