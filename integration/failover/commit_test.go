@@ -115,7 +115,7 @@ func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
 			})
 		},
 	} {
-		for try := 1; ; try++ { // the second signal of a cancel can miss the trigger's handlers, and then the COMMIT fails
+		for try := 1; ; try++ { // on a busy machine, the cancel sometimes aborts the COMMIT despite the trigger
 			ctx, cancel := context.WithCancel(t.Context())
 			result := make(chan error, 1)
 			go func() { result <- call(ctx) }()
@@ -126,7 +126,7 @@ func cancelledCommits(t *testing.T, db *sql.DB, dsn string) map[string]error {
 				break
 			}
 			require.Error(testkit.Promise(t), results[name], "%s has confirmed a COMMIT that failed", name)
-			require.Less(t, try, 10, "%s: %v", name, results[name])
+			require.Less(t, try, 5, "%s: %v", name, results[name])
 		}
 	}
 	return results
