@@ -83,11 +83,17 @@ func (s *system) workUpTo(orders int) {
 	s.billedOnceInOrder(2 * orders)
 }
 
-// resend sends the events of east's outbox that Kafka lacks.
+// resend sends the events of east's outbox that the new Kafka lacks, and confirms the move to that cluster.
 func (s *system) resend(events int) {
 	s.t.Helper()
 	require.False(s.t, s.reconcile("east").Balanced)
 	s.run("east", new(any), "reconcile", "repair", "--reason", "Kafka was lost", "--rate", "1000", "--confirm", fmt.Sprint(events))
+	metadata, err := kadm.NewClient(testkit.ClientOn(s.t, s.brokers)).BrokerMetadata(s.t.Context())
+	require.NoError(s.t, err)
+	before := testkit.Scan[string](s.t, s.db["east"], "select cluster_id from millrace.outbox_kafka")
+	if metadata.Cluster != before { // all built-in brokers have the same id
+		s.run("east", new(any), "outbox", "confirm", "--cluster", metadata.Cluster, "--reason", "Kafka was lost")
+	}
 }
 
 // mirror imitates MirrorMaker 2. It waits for billing's commits, and copies east's topic to other offsets, with the commits and their
