@@ -235,8 +235,10 @@ func TestOutagePagesOnceAndHasATrueLog(t *testing.T) {
 	letIn()
 	m.await("min(millrace_relay_shards) > 0 unless on () millrace:outage")
 	m.fired("MillraceDatabaseUnreachable shop")
-	require.Equal(t, []string{"The database does not answer; trying again until it does", "The database still does not answer", "The database answers again"},
-		about(relay, relayAt, "database", "wake-ups", "sent"))
+	lines = about(relay, relayAt, "database", "wake-ups", "sent")
+	require.Len(t, lines, 3)
+	require.Regexp(t, "^The database (does not answer|refuses the relay);", lines[0], "an ended session or a refused login comes first")
+	require.Equal(t, []string{"The database still refuses the relay", "The database answers again"}, lines[1:])
 	consumer.logged(consumerAt)
 	background.logged(0)
 }
