@@ -33,7 +33,7 @@ import (
 type External struct {
 	// DB is the database of the inbox; required.
 	DB *sql.DB
-	// Schema is the schema of the inbox. Default: that of the consumer whose handler the context comes from, or else "millrace".
+	// Schema is the schema of the inbox. In a handler with a transaction, the default is that consumer's schema. Elsewhere it is "millrace".
 	Schema string
 	// Consumer names the consumer that makes the call. Default: the consumer whose handler the context comes from. Set it only outside
 	// a handler. If a handler sets the name of another consumer, Do uses this name, but logs an error, because both consumers would
