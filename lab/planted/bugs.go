@@ -14,7 +14,7 @@ var neverRenews = edit{"outbox/relay_lease.go", "interval := k.register.Lease / 
 
 // sendsTwice gives each batch to the publisher twice, with either broker.
 var sendsTwice = edit{"forwarder/batch_publisher.go", "	var results atomic.Int64\n",
-	"	p.producer.Produce(p.destination.placing(b.Context()), b.Topic(), b.Generation(), outgoing, func(int, event.Receipt, error) {})\n	var results atomic.Int64\n"}
+	"	p.producer.Produce(p.placing(b.Context()), b.Topic(), b.Generation(), outgoing, func(int, event.Receipt, error) {})\n	var results atomic.Int64\n"}
 
 // bugs are faults that systems like this one have had, or were close to having.
 var bugs = []bug{
