@@ -62,6 +62,9 @@ func TestAConsumerMovesOnRedis(t *testing.T) {
 				}, patience, tick)
 				stopOld()
 			}
+			require.NoError(t, old.Close())
+			require.Eventually(t, func() bool { return server.client.InfoMap(ctx, "clients").Item("Clients", "blocked_clients") == "0" },
+				patience, tick, "the last read of the old subscriber would take a message")
 			billing, err := service.Subscriber("billing")
 			require.NoError(t, err)
 			runHandler(t, billing, r.topic, func(msg *message.Message) error {
