@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 )
 
 // maxPathBytes bounds the search in a field's path, whose length the payload decides.
@@ -28,23 +27,14 @@ func place(err error, into reflect.Type) string {
 		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)
 	}
 	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		path := kind.Field
-		if pathsQuotePayload() {
-			names, _ := declaredNames(into, path[:min(len(path), maxPathBytes)])
-			path = strings.Join(names, ".")
-		}
-		return fmt.Sprintf("field %q does not fit %s, at byte %d", path, kind.Type, kind.Offset)
+		names, _ := declaredNames(into, kind.Field[:min(len(kind.Field), maxPathBytes)])
+		return fmt.Sprintf("field %q does not fit %s, at byte %d", strings.Join(names, "."), kind.Type, kind.Offset)
 	}
 	return fmt.Sprintf("%T", err)
 }
 
-// pathsQuotePayload reports whether the path in a decoder's error has map keys and indexes. That is the default from Go 1.27 on.
-var pathsQuotePayload = sync.OnceValue(func() bool {
-	kind, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal([]byte(`{"key":""}`), new(map[string]int)))
-	return !ok || kind.Field != ""
-})
-
-// declaredNames returns the struct fields on such a path, and whether t has the path. Each name comes from t, never from the path.
+// declaredNames returns the struct fields on the path of a decoder's error, and whether t has the path.
+// Each name comes from t, because the path also holds the payload's map keys.
 func declaredNames(t reflect.Type, path string, embedding ...reflect.Type) (names []string, found bool) {
 	if t == nil || path == "" || slices.Contains(embedding, t) {
 		return nil, path == ""

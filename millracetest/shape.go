@@ -39,7 +39,7 @@ func (s shape) breaks(recorded shape) (broken []string) {
 	return broken
 }
 
-// stableNames gives each type in a text one name in all versions of Go. From Go 1.27 on, json.RawMessage is an alias.
+// stableNames gives json.RawMessage, which is an alias, the name that users write and that recorded contracts hold.
 func stableNames(text string) string {
 	return strings.ReplaceAll(text, "jsontext.Value", "json.RawMessage")
 }

@@ -19,7 +19,7 @@ func run(t *testing.T, tests string) (status int, said, flaky string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
 	t.Setenv("GOFLAGS", "") // those of the run that this test is part of
-	require.NoError(t, os.WriteFile("go.mod", []byte("module example\n\ngo 1.26\n"), 0o600))
+	require.NoError(t, os.WriteFile("go.mod", []byte("module example\n\ngo 1.27\n"), 0o600))
 	require.NoError(t, os.WriteFile("example_test.go", []byte("package example\n\n"+tests), 0o600))
 	require.NoError(t, os.MkdirAll(filepath.Dir(guaranteesPage), 0o700))
 	require.NoError(t, os.WriteFile(guaranteesPage, []byte("| Nothing lost | `TestNothingIsLost`, `TestSometimesLonger` |"), 0o600))

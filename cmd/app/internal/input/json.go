@@ -30,7 +30,7 @@ func CheckJSON(text []byte, line int) error {
 		return err
 	}
 	at := max(int(syntax.Offset)-1, 0)
-	for at > 0 && !utf8.RuneStart(text[at]) { // from Go 1.27 on, the offset lies behind the whole character
+	for at > 0 && !utf8.RuneStart(text[at]) { // the offset lies behind the whole character
 		at--
 	}
 	return fmt.Errorf("not JSON at %s: %w", usertext.Place(text, line, at), syntax)
