@@ -200,7 +200,7 @@ func (c *console) assign(ctx context.Context, ch *change) error {
 
 func (c *console) operate(ctx context.Context, ch *change, command string, do func(inboxops.Operation) ([]inboxops.Change, error), flags ...string) error {
 	if ch.apply {
-		_, err := do(inboxops.Operation{Selection: inboxops.Selection{Events: ch.covered.Events}, Expect: ch.expect})
+		_, err := do(inboxops.Operation{Events: ch.covered.Events, Expect: ch.expect})
 		return err
 	}
 	selection, err := ch.selection()

@@ -84,7 +84,7 @@ func TestVersionsAtTheSameTimeEndAsTheNewest(t *testing.T) {
 	testkit.AsInReadme(t)
 	drivers(t, func(t *testing.T, db *sql.DB) {
 		testkit.Exec(t, db, createView)
-		for round := int64(0); round < 20; round++ {
+		for round := range int64(20) {
 			var both errgroup.Group
 			for _, version := range []int64{2*round + 1, 2*round + 2} {
 				both.Go(func() error {

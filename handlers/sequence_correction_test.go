@@ -43,7 +43,7 @@ func TestTheVersionOfASkippedCorrectionIsNoGap(t *testing.T) {
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
 	require.NoError(t, err)
 	_, err = store.Correct(t.Context(), inboxops.Correction{
-		Ref: inboxops.Ref{Consumer: "other", EventID: "v1"}, NewID: "v2", Payload: []byte("{}"),
+		Consumer: "other", EventID: "v1", NewID: "v2", Payload: []byte("{}"),
 		Version: func(context.Context, *sql.Tx, string, string) (int64, error) { return 2, nil },
 	}, publisher, inboxops.By{Actor: "ann", Reason: "typing error"})
 	require.NoError(t, err)

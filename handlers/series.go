@@ -47,7 +47,7 @@ func (e Event[T]) Every(r Registrar, key, cron, zone string, value func(at time.
 	if err = errors.Join(errs...); err == nil {
 		to, attributes := r.Outbox(), slices.Clone(attributes)
 		err = series.Of(to).Add(series.Series{
-			Name: series.Name{Topic: e.Topic, Type: e.Type, Key: key},
+			Topic: e.Topic, Type: e.Type, Key: key,
 			Next: table.Next,
 			Publish: func(ctx context.Context, tick series.Tick) error {
 				msg, err := e.message(ctx, value(tick.At), attributes)

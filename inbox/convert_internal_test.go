@@ -24,8 +24,8 @@ func filled[T any]() (result T) {
 		case v.Type() == reflect.TypeFor[time.Time]():
 			v.Set(reflect.ValueOf(time.Unix(int64(n), 0)))
 		case kind == reflect.Struct:
-			for i := range v.NumField() {
-				fill(v.Field(i))
+			for _, field := range v.Fields() {
+				fill(field)
 			}
 		case kind == reflect.Bool:
 			v.SetBool(true)

@@ -105,7 +105,7 @@ func ExampleReplayer() {
 		msg.Ack()
 	}()
 
-	job, _ := store.BeginReplay(ctx, inbox.ReplayRequest{Selection: inbox.Selection{Filter: inbox.Filter{Consumer: "example-shipping"}}}, inbox.By{Actor: "ann", Reason: "handler fixed"})
+	job, _ := store.BeginReplay(ctx, inbox.ReplayRequest{Filter: inbox.Filter{Consumer: "example-shipping"}}, inbox.By{Actor: "ann", Reason: "handler fixed"})
 	replayer, _ := inbox.NewReplayer(db, inbox.ReplayerConfig{}, nil)
 	job, err := replayer.Drive(ctx, job.ID)
 	fmt.Println(job.State, job.Done, errors.Join(err, subscriber.Close()))

@@ -67,7 +67,7 @@ func TestThousandsOfRefusedEventsDoNotStopThoseBehindThem(t *testing.T) {
 			s := newSystem(t, 1)
 			s.topic += "-small"
 			s.administer(func(ctx context.Context, admin *kadm.Client) error {
-				_, err := admin.CreateTopic(ctx, 3, 1, map[string]*string{"max.message.bytes": kadm.StringPtr("4096")}, s.topic)
+				_, err := admin.CreateTopic(ctx, 3, 1, map[string]*string{"max.message.bytes": new("4096")}, s.topic)
 				return err
 			})
 			testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, partition_key, payload)

@@ -86,7 +86,7 @@ func TestConsumersOperatorsAndRetentionNeedNoMoreThanTheirRights(t *testing.T) {
 	operator.replay(single, "dead-1")
 	s.awaitEffects(single, append(ids, "parked-v1", "parked-v2", "dead-1")...)
 	ref := func(id string) inboxops.Operation {
-		return inboxops.Operation{Selection: inboxops.Selection{Events: []inbox.Ref{{Consumer: single, EventID: id}}}}
+		return inboxops.Operation{Events: []inbox.Ref{{Consumer: single, EventID: id}}}
 	}
 	_, err := operator.inbox.Assign(t.Context(), "ann", ref("dead-2"), by)
 	require.NoError(t, err)
@@ -94,7 +94,7 @@ func TestConsumersOperatorsAndRetentionNeedNoMoreThanTheirRights(t *testing.T) {
 	require.NoError(t, err)
 	_, err = operator.inbox.Correct(t.Context(), inboxops.Correction{Ref: inbox.Ref{Consumer: single, EventID: "dead-3"}, Payload: []byte(`{"n":2}`)}, s.outbox, by)
 	require.NoError(t, err)
-	job, err := operator.inbox.BeginReplay(t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: batched}}}, by)
+	job, err := operator.inbox.BeginReplay(t.Context(), inboxops.ReplayRequest{Filter: inboxops.Filter{Consumer: batched}}, by)
 	require.NoError(t, err)
 	replayer, err := inboxops.NewReplayer(operator.db, inboxops.ReplayerConfig{}, nil)
 	require.NoError(t, err)

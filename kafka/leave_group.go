@@ -67,7 +67,7 @@ func (s *groupSubscription) commitNow() error {
 	for number, marked := range s.client.MarkedOffsets()[s.topic] {
 		partition := kmsg.NewOffsetCommitRequestTopicPartition()
 		partition.Partition, partition.Offset, partition.LeaderEpoch = number, marked.Offset, marked.Epoch
-		partition.Metadata = kmsg.StringPtr("")
+		partition.Metadata = new("")
 		topic.Partitions = append(topic.Partitions, partition)
 	}
 	request.Topics = append(request.Topics, topic)

@@ -66,7 +66,7 @@ func (a assignment) Passed(last keyqueue.Position) {
 func forQueues(records []*kgo.Record) iter.Seq[keyqueue.Record] {
 	return func(yield func(keyqueue.Record) bool) {
 		for _, record := range records {
-			r := keyqueue.Record{Position: keyqueue.Position{Offset: record.Offset, Epoch: record.LeaderEpoch}}
+			r := keyqueue.Record{Offset: record.Offset, Epoch: record.LeaderEpoch}
 			if !record.Attrs.IsControl() {
 				r.Content, r.Key, r.Size, r.Time = record, record.Key, size(record), record.Timestamp
 			}

@@ -89,7 +89,7 @@ func (s *groupSubscription) recall(ctx context.Context, commits map[int32]offset
 // topicID asks the cluster, because the client's cache may describe a deleted topic. Brokers before Kafka 2.8 give only zeros.
 func (s *groupSubscription) topicID(ctx context.Context) (string, error) {
 	request := kmsg.NewPtrMetadataRequest()
-	request.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr(s.topic)}}
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: new(s.topic)}}
 	response, err := request.RequestWith(ctx, s.client)
 	if err != nil {
 		return "", err

@@ -206,9 +206,7 @@ func (s *fakeSubscriber) Subscribe(ctx context.Context, _ string) (<-chan *messa
 	out := make(chan *message.Message)
 	s.closed = make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
-	s.running.Add(1)
-	go func() {
-		defer s.running.Done()
+	s.running.Go(func() {
 		defer close(out)
 		defer cancel()
 		again := make(chan *message.Message, len(s.messages))
@@ -220,16 +218,14 @@ func (s *fakeSubscriber) Subscribe(ctx context.Context, _ string) (<-chan *messa
 			case <-s.closed:
 				return
 			}
-			s.running.Add(1)
-			go func() {
-				defer s.running.Done()
+			s.running.Go(func() {
 				select {
 				case <-msg.Acked():
 				case <-msg.Nacked():
 					again <- msg
 				case <-ctx.Done():
 				}
-			}()
+			})
 		}
 		for _, msg := range s.messages {
 			deliver(msg)
@@ -242,7 +238,7 @@ func (s *fakeSubscriber) Subscribe(ctx context.Context, _ string) (<-chan *messa
 				return
 			}
 		}
-	}()
+	})
 	return out, nil
 }
 

@@ -81,7 +81,7 @@ func (r *run) passOperation(ctx context.Context) error {
 }
 
 func wholeSource(source Source) *sourcePlace {
-	return &sourcePlace{sourceMark: sourceMark{Definition: definition(source), Whole: true}, Step: stepNew}
+	return &sourcePlace{Definition: definition(source), Whole: true, Step: stepNew}
 }
 
 func (r *run) walkSource(ctx context.Context, source Source) error {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -96,10 +95,10 @@ func TestARelayPausesBrieflyOnlyWhileTheDatabaseIsUnreachable(t *testing.T) {
 
 // pauseAfterFailedSends fails one event that many times, and returns the last pause.
 func pauseAfterFailedSends(t *testing.T, e *engine.Engine, err error, failures int) (pause time.Duration) {
-	e.Adopt(engine.Claimed{Frontier: engine.Frontier{Snapshot: "1:1:"}})
+	e.Adopt(engine.Claimed{Snapshot: "1:1:"})
 	plan, ok := e.PlanRead()
 	require.True(t, ok)
-	item := &engine.Item{Event: stored.Event{EventID: "1", Topic: "orders"}, Position: 1}
+	item := &engine.Item{EventID: "1", Topic: "orders", Position: 1}
 	e.Take(plan, engine.ReadResult{Snapshot: "2:2:", Items: []*engine.Item{item}})
 	now := time.Now()
 	for range failures {

@@ -47,7 +47,7 @@ func (f *flow) playAt(interval func() time.Duration, length time.Duration) {
 	}
 }
 
-func newFlow() *flow { return &flow{pace: pace{pause: tightPoll}, now: time.Unix(1_000_000, 0)} }
+func newFlow() *flow { return &flow{pause: tightPoll, now: time.Unix(1_000_000, 0)} }
 
 func TestADenseFlowSharesReadsAndReceipts(t *testing.T) {
 	f := newFlow()

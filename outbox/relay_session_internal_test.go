@@ -11,7 +11,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 	"github.com/millrace-go/millrace/outbox/internal/tables"
@@ -159,10 +158,10 @@ func TestARelayWithoutShardsOrWithoutRoomDoesNotSpin(t *testing.T) {
 	sess := &session{sub: &Subscriber{config: config}, engine: engine.New(config.forEngine(), -1), parking: later, storing: later, sweeping: later}
 	sess.step()
 	require.Greater(t, sess.pause(), 100*time.Millisecond, "without shards")
-	sess.engine.Adopt(engine.Claimed{Frontier: engine.Frontier{Snapshot: "1:1:", Position: 0}})
+	sess.engine.Adopt(engine.Claimed{Snapshot: "1:1:", Position: 0})
 	p, ok := sess.engine.PlanRead()
 	require.True(t, ok)
-	sess.engine.Take(p, engine.ReadResult{Snapshot: "T1", Items: []*engine.Item{{Event: stored.Event{EventID: "1", Topic: "orders"}, Position: 1, Size: 200}}})
+	sess.engine.Take(p, engine.ReadResult{Snapshot: "T1", Items: []*engine.Item{{EventID: "1", Topic: "orders", Position: 1, Size: 200}}})
 	require.NotNil(t, sess.engine.NextBatch(now))
 	sess.step()
 	require.Greater(t, sess.pause(), 100*time.Millisecond, "without room")

@@ -33,7 +33,7 @@ func TestNoFrontierIsStoredWhileLanesCannotBeSaved(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, r.Inspect(t.Context(), claims))
 			sess.engine.Adopt(claims[0])
-			sess.engine.Obey(engine.Control{Version: 1, Pauses: engine.Pauses{Topics: map[string]bool{"orders": true}}}, sess.now)
+			sess.engine.Obey(engine.Control{Version: 1, Topics: map[string]bool{"orders": true}}, sess.now)
 			plan, ok := sess.engine.PlanRead()
 			require.True(t, ok)
 			sess.engine.Take(plan, engine.ReadResult{Snapshot: "9:9:", Highest: []int64{7}}) // seven events of the paused topic

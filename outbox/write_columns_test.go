@@ -1,6 +1,7 @@
 package outbox_test
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -46,9 +47,7 @@ func published(t *rapid.T) *message.Message {
 // UUID.
 func requireSame(t require.TestingT, want, got *message.Message) {
 	metadata := message.Metadata{event.IDKey: want.UUID}
-	for key, value := range want.Metadata {
-		metadata[key] = value
-	}
+	maps.Copy(metadata, want.Metadata)
 	require.Equal(t, metadata, got.Metadata)
 	require.Equal(t, metadata[event.IDKey], got.UUID)
 	require.Equal(t, want.Payload, got.Payload)

@@ -26,7 +26,7 @@ func TestClosingTheDeadLettersOfAForgottenConsumerDoesNotBringItBack(t *testing.
 	require.NoError(t, err)
 	store, err := inboxops.NewStore(r.db, inboxops.Config{})
 	require.NoError(t, err)
-	changes, err := store.Discard(t.Context(), inboxops.Operation{Selection: inboxops.Selection{Events: []inbox.Ref{{Consumer: "mails", EventID: "a-1"}}}}, operator)
+	changes, err := store.Discard(t.Context(), inboxops.Operation{Events: []inbox.Ref{{Consumer: "mails", EventID: "a-1"}}}, operator)
 	require.NoError(t, err)
 	require.NoError(t, changes[0].Err)
 	r.exec("update millrace.retention_consumer set forgotten_at = forgotten_at - interval '30 days' where forgotten_at is not null")

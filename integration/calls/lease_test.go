@@ -43,7 +43,7 @@ func TestDiscardWaitsForTheCall(t *testing.T) {
 	s.start(handlers.ConsumerConfig{}, p.route()).deliver("a1", "ann")
 	testkit.Receive(t, entered)
 	testkit.Receive(t, entered)
-	discard := inboxops.Operation{Selection: inboxops.Selection{Events: []inbox.Ref{{Consumer: "billing", EventID: "a1"}}}}
+	discard := inboxops.Operation{Events: []inbox.Ref{{Consumer: "billing", EventID: "a1"}}}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()

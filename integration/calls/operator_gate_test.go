@@ -63,7 +63,7 @@ func TestDiscardOfADrainingKeyStopsItsNextCalls(t *testing.T) {
 	for _, id := range []string{"a1", "a2", "a3"} {
 		acked(t, process.deliver(id, "ann"))
 	}
-	all := inboxops.Operation{Selection: inboxops.Selection{Filter: inboxops.Filter{State: inbox.StateWaiting, Key: "ann"}}}
+	all := inboxops.Operation{Filter: inboxops.Filter{State: inbox.StateWaiting, Key: "ann"}}
 	_, err := s.store.Retry(t.Context(), all, operator)
 	require.NoError(t, err)
 	testkit.Receive(t, entered)

@@ -46,7 +46,7 @@ func beginReplay(t *testing.T, policy inbox.Policy, failure error, minResults in
 		acked(t, r.process.deliver(id, key))
 	}
 	var err error
-	r.job, err = r.store.BeginReplay(t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: "billing"}}, MinResults: minResults}, operator)
+	r.job, err = r.store.BeginReplay(t.Context(), inboxops.ReplayRequest{Filter: inboxops.Filter{Consumer: "billing"}, MinResults: minResults}, operator)
 	require.NoError(t, err)
 	return r
 }

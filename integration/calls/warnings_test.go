@@ -55,7 +55,7 @@ func TestRegistrationWarnsOrRefuses(t *testing.T) {
 		{route: returning(struct{ All []*hidden }{}), refusal: "the unexported field declined"},
 		{route: returning(&http.Response{}), refusal: "returns *http.Response, but JSON cannot keep the interface io.ReadCloser"},
 		{route: returning(map[inner]int{}), refusal: "the keys of"},
-		{route: returning(whole{inner: inner{ID: "1"}})},
+		{route: returning(whole{ID: "1"})},
 		{route: returning(timestamppb.Now())},
 		{route: returning(struct{}{})},
 		{route: returning(map[time.Time]map[uint8]int{})},

@@ -169,7 +169,7 @@ func (s *service) buryAndReplay() (replay func()) {
 	return func() {
 		repair()
 		s.await("the failed jobs are dead", patience, func() bool { return s.count("millrace.inbox where state = 'dead'") == int(s.failures.Load()) })
-		_, err := s.store().BeginReplay(s.t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: s.consumer}}}, operator)
+		_, err := s.store().BeginReplay(s.t.Context(), inboxops.ReplayRequest{Filter: inboxops.Filter{Consumer: s.consumer}}, operator)
 		require.NoError(s.t, err)
 		replayer, err := inboxops.NewReplayer(s.db, inboxops.ReplayerConfig{}, nil)
 		require.NoError(s.t, err)

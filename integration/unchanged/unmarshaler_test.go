@@ -63,7 +63,7 @@ func TestAReplayThatDecodesRecognisesTheSameCopiesAsADelivery(t *testing.T) {
 // replayAll replays the dead letters, and returns how many have succeeded and failed.
 func (s *service) replayAll() []int {
 	s.t.Helper()
-	job, err := s.store.BeginReplay(s.t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: s.name}}}, operator)
+	job, err := s.store.BeginReplay(s.t.Context(), inboxops.ReplayRequest{Filter: inboxops.Filter{Consumer: s.name}}, operator)
 	require.NoError(s.t, err)
 	replayer, err := inboxops.NewReplayer(s.db, inboxops.ReplayerConfig{}, nil)
 	require.NoError(s.t, err)

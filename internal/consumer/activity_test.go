@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
-	"github.com/millrace-go/millrace/internal/process/logkeys"
 )
 
 const limit = 30 * time.Second
@@ -51,11 +50,11 @@ func pass(d time.Duration) {
 }
 
 func record(id string, partition int32) activity.Event {
-	return activity.Event{Event: logkeys.Event{ID: id, Topic: "orders"}, Partition: partition}
+	return activity.Event{ID: id, Topic: "orders", Partition: partition}
 }
 
 func parked(id string) activity.Event {
-	return activity.Event{Event: logkeys.Event{ID: id, Topic: "orders"}, Parked: true}
+	return activity.Event{ID: id, Topic: "orders", Parked: true}
 }
 
 func (r rig) stalled(partition int32) time.Duration {

@@ -54,7 +54,7 @@ type sharedTx struct {
 }
 
 func newSharedTx(store *Store, limits Limits, savepoints bool) *sharedTx {
-	t := &sharedTx{effectTx: effectTx{store: store, limits: limits}}
+	t := &sharedTx{store: store, limits: limits}
 	t.rows = inboxRows{effectTx: &t.effectTx}
 	t.effects = effectSeries{effectTx: &t.effectTx, savepoints: savepoints}
 	return t

@@ -66,7 +66,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	}
 	// The transaction must outlive ctx to commit during a shutdown. Until the event is taken, ctx still cancels it, so a shutdown
 	// never waits for a connection or a lock. After that, the transaction has its own time limit.
-	t := soleTx{effectTx: effectTx{store: s, limits: limits}, event: &e, began: time.Now()}
+	t := soleTx{store: s, limits: limits, event: &e, began: time.Now()}
 	t.ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)

@@ -26,7 +26,7 @@ func correctionOf(t *testing.T, store *inboxops.Store, db *sql.DB, original inbo
 	writesOrders(t, db)
 	original.Consumer = "failing-" + newID
 	bury(t, store, original)
-	c := inboxops.Correction{Ref: inboxops.Ref{Consumer: original.Consumer, EventID: original.ID}, NewID: newID, Payload: paid(newID).Payload}
+	c := inboxops.Correction{Consumer: original.Consumer, EventID: original.ID, NewID: newID, Payload: paid(newID).Payload}
 	_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 	require.NoError(t, err)
 	written, err := outboxdb.NewReader(db, "").Show(t.Context(), newID, true)
@@ -144,7 +144,7 @@ func TestACorrectionOnAnotherServicesTopicTakesItsOriginalsPlaceInTheInbox(t *te
 	bury(t, store, keyed("dead", "other"))
 	bury(t, store, paid("keyless"))
 	for _, id := range []string{"parked", "dead", "keyless"} {
-		c := inboxops.Correction{Ref: inboxops.Ref{Consumer: "projection", EventID: id}, NewID: "follower", Payload: []byte("good")}
+		c := inboxops.Correction{Consumer: "projection", EventID: id, NewID: "follower", Payload: []byte("good")}
 		_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 		require.ErrorContains(t, err, `"follower" already`)
 		c.NewID = id + "-1"

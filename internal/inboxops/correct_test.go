@@ -60,7 +60,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		writesOrders(t, migrated)
 		bury(t, store, order("e-1"))
 		c := inboxops.Correction{
-			Ref: inboxops.Ref{Consumer: "projection", EventID: "e-1"}, Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
+			Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
 			NewID: "e-1-corrected", Validator: amountValidator{}, DryRun: true,
 		}
 		planned, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
@@ -117,7 +117,7 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 		original := event.New("order.paid", []byte("{}"), event.WithID("e-1"), event.Aggregate("order", "4711", 3))
 		return contextPublisher(t).Publish("orders", event.InTx(ctx, original, tx))
 	}))
-	c := inboxops.Correction{Ref: inboxops.Ref{Consumer: "projection", EventID: "e-1"}, Payload: []byte(`{"amount":12}`)}
+	c := inboxops.Correction{Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12}`)}
 	for _, c.DryRun = range []bool{true, false} {
 		_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 		require.ErrorIs(t, err, outbox.ErrConflict, "the original has that version")
@@ -148,7 +148,7 @@ func TestABadCorrectionIsRefused(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, order("e-1"))
-	c := inboxops.Correction{Ref: inboxops.Ref{Consumer: "projection", EventID: "e-1"}, Payload: order("e-1").Payload}
+	c := inboxops.Correction{Consumer: "projection", EventID: "e-1", Payload: order("e-1").Payload}
 	_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
 	require.ErrorIs(t, err, inboxops.ErrUnchanged)
 	c.Payload, c.Validator, c.NewID, c.Topic = []byte("{}"), amountValidator{}, "e-1", "no topic"
@@ -157,7 +157,7 @@ func TestABadCorrectionIsRefused(t *testing.T) {
 	for _, field := range []string{"amount is missing", "NewID", "topic", "publisher", "Actor"} {
 		require.ErrorContains(t, err, field)
 	}
-	c = inboxops.Correction{Ref: inboxops.Ref{Consumer: "projection", EventID: "absent"}}
+	c = inboxops.Correction{Consumer: "projection", EventID: "absent"}
 	_, err = store.Correct(t.Context(), c, contextPublisher(t), operator)
 	require.ErrorIs(t, err, inboxops.ErrNotFound)
 }

@@ -33,7 +33,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		testkit.Exec(t, db, statement)
 	}
 	named := func(ids ...string) inboxops.Operation {
-		op := inboxops.Operation{Selection: inboxops.Selection{Events: []inboxops.Ref{}}}
+		op := inboxops.Operation{Events: []inboxops.Ref{}}
 		for _, id := range ids {
 			op.Events = append(op.Events, inboxops.Ref{Consumer: "projection", EventID: id})
 		}
@@ -53,7 +53,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		grouped += g.Count
 	}
 	require.EqualValues(t, 3, grouped)
-	_, err = store.PlanReplay(t.Context(), inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{State: "parked"}}})
+	_, err = store.PlanReplay(t.Context(), inboxops.ReplayRequest{Filter: inboxops.Filter{State: "parked"}})
 	require.ErrorContains(t, err, "State")
 	changes, err := store.Discard(t.Context(), named("e-000", "absent", "e-000"), operator)
 	require.NoError(t, err)
@@ -95,7 +95,7 @@ func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 	page, err = store.List(t.Context(), inboxops.Filter{Owner: "bob"})
 	require.NoError(t, err)
 	require.Len(t, page, 12)
-	_, err = store.Assign(t.Context(), "", inboxops.Operation{Selection: inboxops.Selection{Events: []inboxops.Ref{{Consumer: "projection", EventID: "e-000"}}}}, operator)
+	_, err = store.Assign(t.Context(), "", inboxops.Operation{Events: []inboxops.Ref{{Consumer: "projection", EventID: "e-000"}}}, operator)
 	require.NoError(t, err)
 	require.Equal(t, 13, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.assign'"))
 	_, err = store.Discard(t.Context(), inboxops.Operation{}, inboxops.By{})
@@ -162,7 +162,7 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 		require.ErrorIs(t, changes[0].Err, inboxops.ErrNotParked)
 		require.ErrorIs(t, changes[1].Err, inboxops.ErrNotParked)
 	}
-	_, err = store.Retry(t.Context(), inboxops.Operation{Selection: inboxops.Selection{Filter: inboxops.Filter{State: inbox.StateDead}}}, operator)
+	_, err = store.Retry(t.Context(), inboxops.Operation{Filter: inboxops.Filter{State: inbox.StateDead}}, operator)
 	require.ErrorContains(t, err, "State")
 }
 
@@ -192,7 +192,7 @@ func TestEventsAreSelectedByTenantKeyAndType(t *testing.T) {
 	require.Len(t, keys, 2)
 	require.Equal(t, []any{acme.Tenant, int64(3)}, []any{keys[0].Tenant, keys[0].Count})
 
-	_, err = store.Discard(t.Context(), inboxops.Operation{Selection: inboxops.Selection{Filter: acme}, Expect: new(3)}, operator)
+	_, err = store.Discard(t.Context(), inboxops.Operation{Filter: acme, Expect: new(3)}, operator)
 	require.NoError(t, err)
 	states(t, store, map[string]string{"e0": "discarded", "e1": "discarded", "e2": "discarded", "e3": "parked"})
 }

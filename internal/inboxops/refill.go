@@ -99,7 +99,7 @@ func (s *Store) RefillAll(ctx context.Context, consumer, topic string, events []
 
 // RefillSkipped does what RefillAll does, and also replaces the rows that say that an event was skipped.
 func (s *Store) RefillSkipped(ctx context.Context, consumer, topic string, events []inbox.Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
-	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, replaced: replaced{skipped: true}}
+	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, skipped: true}
 	return r.runWithRetries(ctx)
 }
 

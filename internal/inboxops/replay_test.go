@@ -135,7 +135,7 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 	require.ErrorIs(t, err, inboxops.ErrUnexpectedCount)
 	_, err = store.BeginReplay(t.Context(), inboxops.ReplayRequest{}, inboxops.By{})
 	require.ErrorContains(t, err, "Reason")
-	nothing := inboxops.ReplayRequest{Selection: inboxops.Selection{Filter: inboxops.Filter{Topic: "absent"}}}
+	nothing := inboxops.ReplayRequest{Filter: inboxops.Filter{Topic: "absent"}}
 	_, err = store.BeginReplay(t.Context(), nothing, operator)
 	require.ErrorIs(t, err, inboxops.ErrNotFound)
 	nothing.Expect = &one

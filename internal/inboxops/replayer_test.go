@@ -102,7 +102,7 @@ func byKey(ids []string) [5][]string {
 }
 
 var fast = inboxops.ReplayRequest{
-	Selection: inboxops.Selection{Filter: inboxops.Filter{Consumer: "projection"}}, PerSecond: 10_000, MaxErrorRatio: 1,
+	Filter: inboxops.Filter{Consumer: "projection"}, PerSecond: 10_000, MaxErrorRatio: 1,
 }
 
 func begin(t *testing.T, store *inboxops.Store, request inboxops.ReplayRequest) inboxops.ReplayJob {
@@ -121,7 +121,7 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 	// that are done.
 	require.NoError(t, store.Replay(t.Context(), "projection", ids[0], operator))
 	testkit.Exec(t, db, "update millrace.inbox set deaths = 2, replays = 1 where event_id = $1", ids[1])
-	_, err := store.Discard(t.Context(), inboxops.Operation{Selection: inboxops.Selection{Events: []inboxops.Ref{{Consumer: "projection", EventID: ids[2]}}}}, operator)
+	_, err := store.Discard(t.Context(), inboxops.Operation{Events: []inboxops.Ref{{Consumer: "projection", EventID: ids[2]}}}, operator)
 	require.NoError(t, err)
 	testkit.Exec(t, db, "delete from millrace.inbox where event_id = $1", ids[3])
 	testkit.Exec(t, db, "update millrace.inbox set state = 'done' where event_id = $1", ids[4])

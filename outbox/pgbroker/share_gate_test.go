@@ -13,7 +13,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
-	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
@@ -114,7 +113,7 @@ func TestATopicStaysForASlowCallButNotForAWait(t *testing.T) {
 	s := newSystem(t)
 	first := s.start("a", "b")
 	s.await(first.reads() + " = 2")
-	order := activity.Event{Event: logkeys.Event{Topic: "orders"}}
+	order := activity.Event{Topic: "orders"}
 	var spans []activity.Span
 	for _, name := range []string{"a", "b"} {
 		spans = append(spans, first.monitor.Consumer(name).Call(order, time.Hour))

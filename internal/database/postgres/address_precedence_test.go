@@ -112,16 +112,16 @@ func TestAParameterOverridesTheURLAndTheServiceUnlessItIsEmpty(t *testing.T) {
 	// lib/pq by itself takes the value that sorts last, so each parameter sorts before the URL's own part.
 	const url = "postgres://u:p@db:2/shop?sslmode=disable&"
 	for address, want := range map[string]login{
-		url + "dbname=copy":                   {"u db:2 copy map[]", "p"},
-		url + "dbname=first&dbname=copy":      {"u db:2 copy map[]", "p"},
-		url + "database=first&dbname=copy":    {"u db:2 copy map[]", "p"},
-		url + "host=/run/db":                  {"u /run/db:2 shop map[]", "p"},
-		url + "port=1":                        {"u db:1 shop map[]", "p"},
-		url + "user=a":                        {"a db:2 shop map[]", "p"},
-		url + "password=a":                    {"u db:2 shop map[]", "a"},
-		url + "host=&port=1":                  {"u db:1 shop map[]", "p"},
-		url + "port=&dbname=&user=&password=": {"u db:2 shop map[]", "p"},
-		url + "service=shop":                  {"u db:2 shop map[]", "p"},
+		url + "dbname=copy":                                    {"u db:2 copy map[]", "p"},
+		url + "dbname=first&dbname=copy":                       {"u db:2 copy map[]", "p"},
+		url + "database=first&dbname=copy":                     {"u db:2 copy map[]", "p"},
+		url + "host=/run/db":                                   {"u /run/db:2 shop map[]", "p"},
+		url + "port=1":                                         {"u db:1 shop map[]", "p"},
+		url + "user=a":                                         {"a db:2 shop map[]", "p"},
+		url + "password=a":                                     {"u db:2 shop map[]", "a"},
+		url + "host=&port=1":                                   {"u db:1 shop map[]", "p"},
+		url + "port=&dbname=&user=&password=":                  {"u db:2 shop map[]", "p"},
+		url + "service=shop":                                   {"u db:2 shop map[]", "p"},
 		"postgres://?sslmode=disable&service=shop&dbname=copy": {"served served:9 copy map[]", "served"},
 		`sslmode=disable service=shop password='a \' \\ b'`:    {"served served:9 served map[]", `a ' \ b`},
 	} {

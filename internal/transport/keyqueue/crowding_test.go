@@ -32,7 +32,7 @@ func TestAKeyThatFillsTheMemoryIsLogged(t *testing.T) {
 				p := workers.NewPartition(t.Context(), 3, emptyMessages{})
 				defer p.Drop()
 				p.Add(func(yield func(keyqueue.Record) bool) {
-					for n := 0; n < c.records && yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: n, Key: fmt.Append(nil, "acme\n", n%c.keys)}); {
+					for n := 0; n < c.records && yield(keyqueue.Record{Offset: int64(n), Content: n, Key: fmt.Append(nil, "acme\n", n%c.keys)}); {
 						n++
 					}
 				})

@@ -39,7 +39,7 @@ func withOnePartition(t *testing.T, test func(*testing.T, onePartition)) {
 
 func TestAParkedEventWaitsExactlyUntilTheBacklogIsHandled(t *testing.T) {
 	withOnePartition(t, func(t *testing.T, o onePartition) {
-		o.partition.Add(slices.Values([]keyqueue.Record{{Content: 0}, {Position: keyqueue.Position{Offset: 1}, Content: 1}}))
+		o.partition.Add(slices.Values([]keyqueue.Record{{Content: 0}, {Offset: 1, Content: 1}}))
 		begun := make(chan func(), 1)
 		go func() { begun <- o.permit.Take(t.Context(), true) }()
 		for range 2 {

@@ -106,7 +106,7 @@ func (b backlog) read(from int) (records []keyqueue.Record) {
 	<-time.After(readTime)
 	for n := from; n < from+int(b.held.Supply()/2/b.size); n++ {
 		key := b.key(n)
-		records = append(records, keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: key, Key: []byte(key), Size: b.size})
+		records = append(records, keyqueue.Record{Offset: int64(n), Content: key, Key: []byte(key), Size: b.size})
 	}
 	return records
 }

@@ -53,7 +53,7 @@ func TestRoomFollowsThePace(t *testing.T) {
 				fill := func() {
 					for ; !paused && !p.IsFull(); added++ {
 						p.Add(func(yield func(keyqueue.Record) bool) {
-							yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(added)}, Content: added, Key: fmt.Append(nil, added%c.keys), Size: 1})
+							yield(keyqueue.Record{Offset: int64(added), Content: added, Key: fmt.Append(nil, added%c.keys), Size: 1})
 						})
 					}
 				}
@@ -79,7 +79,7 @@ func TestAPartitionWaitsBehindAtMostMaxInFlightKeysOfAnother(t *testing.T) {
 			p := workers.NewPartition(context.WithValue(t.Context(), name{}, number), int32(number), emptyMessages{})
 			defer p.Drop()
 			p.Add(func(yield func(keyqueue.Record) bool) {
-				for n := 0; n < keys && yield(keyqueue.Record{Position: keyqueue.Position{Offset: int64(n)}, Content: n}); {
+				for n := 0; n < keys && yield(keyqueue.Record{Offset: int64(n), Content: n}); {
 					n++
 				}
 			})

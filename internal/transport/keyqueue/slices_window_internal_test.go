@@ -18,7 +18,7 @@ func (shortSlices) Limit(int32) int { return 2 }
 func withOffsets(offsets ...int64) (p *Partition, queues []*queue) {
 	p = &Partition{workers: NewWorkers(Config{Taker: shortSlices{}}), queues: map[queueKey]*queue{}}
 	for _, offset := range offsets {
-		p.Add(slices.Values([]Record{{Position: Position{Offset: offset}, Content: offset}}))
+		p.Add(slices.Values([]Record{{Offset: offset, Content: offset}}))
 		c, _ := p.workers.sliceable.pop()
 		queues = append(queues, c)
 	}

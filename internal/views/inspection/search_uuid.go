@@ -130,7 +130,7 @@ func (m Messages) Stored(ctx context.Context, uuids ...string) (map[string][]str
 
 // inTopics reads until each UUID has a record.
 func (m Messages) inTopics(ctx context.Context, uuids []string, found *Lookup) error {
-	topics := Topics{Search: Search{DB: m.DB, Schema: m.Schema}, UUIDs: uuids, Limit: maxPerUUID * len(uuids), Timeout: m.Timeout, patience: lookupPatience}
+	topics := Topics{DB: m.DB, Schema: m.Schema, UUIDs: uuids, Limit: maxPerUUID * len(uuids), Timeout: m.Timeout, patience: lookupPatience}
 	topics.enough = func(f Found) bool {
 		return !slices.ContainsFunc(uuids, func(uuid string) bool {
 			return !slices.ContainsFunc(f.Events, func(e Event) bool { return e.answers(uuid) })

@@ -173,7 +173,7 @@ func TestAKeyThatWasLostWithItsShardIsBlockedAsTheDatabaseSays(t *testing.T) {
 	reads(t, e, "T1", testItem(1, "a"))
 	old := batch(t, e, someTime, "1")
 	e.Lose(e.Shards[0])
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 2}, Frontier: Frontier{"1:1:", 0}, Keys: []KeyRow{{OrderKey: OrderKey{"orders", "b"}, Head: true}}})
+	e.Adopt(Claimed{ClaimVersion: 2, Frontier: Frontier{"1:1:", 0}, Keys: []KeyRow{{OrderKey: OrderKey{"orders", "b"}, Head: true}}})
 	reads(t, e, "T2", testItem(1, "a"), testItem(2, "b"))
 	end(e, old, errRefused)
 	require.Equal(t, []string{"2"}, parkedIDs(e))
@@ -197,12 +197,12 @@ func TestAParkedEventInFlightWhenItsShardIsLostIsReadAgain(t *testing.T) {
 		return i
 	}
 	keys := []KeyRow{{OrderKey: due().orderKey(), Head: true}}
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 1}, Keys: keys})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 1}, Keys: keys})
 	e.TakeDue([]*Item{due()}, -1, someTime)
 	old := batch(t, e, someTime, "1")
 
 	e.Lose(e.Shards[0])
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 2}, Frontier: Frontier{"1:1:", 1}, Keys: keys})
+	e.Adopt(Claimed{ClaimVersion: 2, Frontier: Frontier{"1:1:", 1}, Keys: keys})
 	require.True(t, e.DueIn(someTime))
 	require.Empty(t, e.DueInMemory().Positions, "nothing is passed over")
 	e.TakeDue([]*Item{due()}, -1, someTime)
@@ -217,7 +217,7 @@ func TestAHoldThatComesWithAShardDoesNotLockUpWhatIsInMemory(t *testing.T) {
 	e := testEngine()
 	adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
 	reads(t, e, "T1", testItem(1, "a"))
-	e.Adopt(Claimed{Token: Token{Shard: 1}, Frontier: Frontier{"1:1:", 0}, Lanes: []LaneRow{{Topic: "orders", Frontier: Frontier{"1:1:", 0}, Held: true, Reason: HoldStalled}}})
+	e.Adopt(Claimed{Shard: 1, Frontier: Frontier{"1:1:", 0}, Lanes: []LaneRow{{Topic: "orders", Frontier: Frontier{"1:1:", 0}, Held: true, Reason: HoldStalled}}})
 	require.Nil(t, e.NextBatch(someTime), "held")
 	e.TryHeld(someTime)
 	again := testItem(1, "a")

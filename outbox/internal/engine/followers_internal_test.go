@@ -24,7 +24,7 @@ func follower(position, entry int64) *Item {
 func releasing(t *testing.T) *Engine {
 	t.Helper()
 	e := testEngine()
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
 	e.Obey(Control{Version: 1, Keys: []KeyRow{{OrderKey: keyA}}}, someTime)
 	readFollowers(t, e, true, follower(1, 1), follower(2, 2))
 	return e
@@ -81,7 +81,7 @@ func TestFollowersReadBehindWhatWasPutBackCountForNothing(t *testing.T) {
 // An event is read while its key's parked followers are being read. Then a batch with all of them fails.
 func TestAFailedBatchKeepsFollowersInFrontOfWhatCameWhileTheyWereRead(t *testing.T) {
 	e := testEngine()
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
 	of, _ := e.PlanRelease()
 	reads(t, e, "T1", testItem(10, "a"))
 	e.Released(of, []*Item{follower(1, 1)}, nil, false)
@@ -92,7 +92,7 @@ func TestAFailedBatchKeepsFollowersInFrontOfWhatCameWhileTheyWereRead(t *testing
 // An operator skips a key's head while it is being sent. The next event is refused and becomes the head. Then the old head is acknowledged.
 func TestASkippedHeadThatIsSentAllTheSameLetsNobodyPassTheNewOne(t *testing.T) {
 	e := testEngine(func(c *Config) { c.BatchSize = 2 })
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA, Head: true}}})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA, Head: true}}})
 	e.Obey(Control{Version: 1, Keys: []KeyRow{{OrderKey: keyA, Head: true}}}, someTime)
 	head := testItem(1, "a")
 	head.Parked = &Parked{State: StateRetrying, Blocks: true, Attempts: 1, Entry: 1}
@@ -118,7 +118,7 @@ func TestAPausedAggregateWaitsForWhatIsInFrontOfItUnderItsKey(t *testing.T) {
 	}
 	e := testEngine()
 	adopt(e, Token{}, Frontier{"1:1:", 0}, 0)
-	e.Obey(Control{Version: 1, Pauses: Pauses{Aggregates: map[Aggregate]bool{{"order", "paused"}: true}}}, someTime)
+	e.Obey(Control{Version: 1, Aggregates: map[Aggregate]bool{{"order", "paused"}: true}}, someTime)
 	reads(t, e, "T1", of(1, "x"), of(2, "paused"), of(3, "x"))
 	require.Empty(t, parkedIDs(e))
 	b := batch(t, e, someTime, "1")
@@ -136,7 +136,7 @@ func TestNothingIsParkedInFrontOfWhatAPauseHasSetAside(t *testing.T) {
 	reads(t, e, "T1", testItem(1, "a"), testItem(2, "a"))
 	first, second := batch(t, e, someTime, "1"), batch(t, e, someTime, "2")
 	end(e, first, errAway)
-	e.Obey(Control{Version: 1, Pauses: Pauses{Topics: map[string]bool{"orders": true}}}, someTime)
+	e.Obey(Control{Version: 1, Topics: map[string]bool{"orders": true}}, someTime)
 	end(e, second, errRefused)
 	require.Empty(t, parkedIDs(e))
 }
@@ -145,7 +145,7 @@ func TestNothingIsParkedInFrontOfWhatAPauseHasSetAside(t *testing.T) {
 // event must not be parked. It would overtake the events in memory.
 func TestAKeyWhoseLastFollowersAreOnTheirWayStaysFreeWhateverOperatorsDo(t *testing.T) {
 	e := testEngine(func(c *Config) { c.BatchSize = 1 })
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
 	e.Obey(Control{Version: 1, Keys: []KeyRow{{OrderKey: keyA}}}, someTime)
 	readFollowers(t, e, false, follower(1, 1))
 	first := batch(t, e, someTime, "1")

@@ -42,11 +42,11 @@ func TestAProbeOfATopicLeavesRoomForOthers(t *testing.T) {
 // Three relays were killed while a shard had nothing to do, and a topic is paused: that is no reason to send one by one until it is resumed.
 func TestTheGuardEndsWhereATopicIsPaused(t *testing.T) {
 	e := testEngine()
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 4}, Frontier: Frontier{"1:1:", 20}, ResumeTo: 20, Takeovers: GuardAfter, Lanes: []LaneRow{
+	e.Adopt(Claimed{ClaimVersion: 4, Frontier: Frontier{"1:1:", 20}, ResumeTo: 20, Takeovers: GuardAfter, Lanes: []LaneRow{
 		{Topic: "refunds", Frontier: Frontier{"1:1:", 5}, Held: true, Reason: holdPaused},
 	}})
 	adopt(e, Token{Shard: 1, ClaimVersion: 1}, Frontier{"1:1:", 0}, 0)
-	e.Obey(Control{Version: 1, Pauses: Pauses{Topics: map[string]bool{"refunds": true}}}, someTime)
+	e.Obey(Control{Version: 1, Topics: map[string]bool{"refunds": true}}, someTime)
 	_, _ = e.PlanDue()
 	e.TakeDue(nil, -1, someTime)
 	for n := range int64(3) {
@@ -85,7 +85,7 @@ func TestTheEndOfADrainPassesNothingOfAShardThatIsHandedOver(t *testing.T) {
 // must leave memory, because a probe requires that the topic has no events there.
 func TestWhatWaitedForItsKeyWhileItsTopicWasHeldIsSetAside(t *testing.T) {
 	e := testEngine()
-	e.Adopt(Claimed{Token: Token{ClaimVersion: 1}, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
+	e.Adopt(Claimed{ClaimVersion: 1, Frontier: Frontier{"1:1:", 9}, Keys: []KeyRow{{OrderKey: keyA}}})
 	of, _ := e.PlanRelease()
 	reads(t, e, "T1", testItem(10, "a"))
 	e.holdTopic(e.queue("orders"), holdUnavailable, errAway, someTime)

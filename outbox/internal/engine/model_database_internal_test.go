@@ -385,7 +385,7 @@ func (w *world) overtake(*rapid.T) {
 		}
 		if w.rows[e.position] == nil && !unsent[e.key] && w.pick(1, "refused") == 0 {
 			w.entries++
-			w.rows[e.position] = &modelRow{ParkedAs: ParkedAs{Item: w.item(e), State: StateRetrying, Blocks: true, Attempts: 1}, entry: w.entries, due: w.now}
+			w.rows[e.position] = &modelRow{Item: w.item(e), State: StateRetrying, Blocks: true, Attempts: 1, entry: w.entries, due: w.now}
 		}
 		unsent[e.key] = true
 	}

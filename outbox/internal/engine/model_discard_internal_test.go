@@ -21,7 +21,7 @@ func (w *world) discard(plan []*Discard) {
 		}
 		if r == nil {
 			w.entries++
-			r = &modelRow{ParkedAs: ParkedAs{Item: w.item(e)}, entry: w.entries}
+			r = &modelRow{Item: w.item(e), entry: w.entries}
 			w.rows[d.Position] = r
 		}
 		r.revision++

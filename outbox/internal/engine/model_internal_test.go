@@ -143,7 +143,7 @@ func (w *world) some(most int, of string) int {
 
 func (w *world) adopt(n int16) {
 	w.version[n]++
-	c := Claimed{Token: Token{Shard: n, ClaimVersion: w.version[n]}, Frontier: w.stored[n], Keys: w.keys(n)}
+	c := Claimed{Shard: n, ClaimVersion: w.version[n], Frontier: w.stored[n], Keys: w.keys(n)}
 	c.Takeovers, c.Suspect, c.SuspectTries = w.takeovers[n], w.suspects[n].suspect, w.suspects[n].tries
 	if c.SuspectTries >= crashTries {
 		w.deadly[c.Suspect] = true

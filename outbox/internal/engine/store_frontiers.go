@@ -189,7 +189,7 @@ func laneFrontiers(shards []*Shard) []LaneFrontier {
 			if l.done() {
 				continue
 			}
-			f := LaneFrontier{TokenFrontier: TokenFrontier{Token: s.Token, Frontier: l.Settled}, Topic: l.Topic}
+			f := LaneFrontier{Token: s.Token, Frontier: l.Settled, Topic: l.Topic}
 			if l == s.Main {
 				f.Excluded = s.topics(func(other *lane) bool { return !other.done() })
 			}

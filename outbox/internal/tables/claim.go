@@ -186,7 +186,7 @@ func (r *Register) query(ctx context.Context, query, claimID string, args ...any
 	defer rows.Close()
 	var got []engine.Claimed
 	for rows.Next() {
-		c := engine.Claimed{Token: engine.Token{ClaimID: claimID}}
+		c := engine.Claimed{ClaimID: claimID}
 		if err := rows.Scan(&c.Shard, &c.ClaimVersion, &c.Snapshot, &c.Position, &c.TakenOver, &c.Takeovers, &c.Suspect, &c.SuspectTries); err != nil {
 			return nil, err
 		}

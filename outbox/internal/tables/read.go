@@ -205,7 +205,7 @@ func (r Reader) askPool(ctx context.Context, query string, args []any, expected 
 // scan decodes the rows of a read. Each has two columns, which may be null: head describes the whole read, and raw is one event.
 func (r Reader) scan(rows *postgres.Rows, expected int) (answer, error) {
 	defer rows.Close()
-	res := answer{ReadResult: engine.ReadResult{Items: make([]*engine.Item, 0, min(expected, 4096))}}
+	res := answer{Items: make([]*engine.Item, 0, min(expected, 4096))}
 	for rows.Next() {
 		var head sql.NullString
 		var raw sql.RawBytes

@@ -104,7 +104,7 @@ func TestAGapInPositionsEndsNoReadingWhileATopicIsHeld(t *testing.T) {
 	e := testEngine()
 	adopt(e, shards[n].Token, shards[n].Main.Read, 0)
 	version := testkit.Scan[int64](t, db, `select version from millrace.outbox_control`)
-	e.Obey(engine.Control{Version: version, Pauses: engine.Pauses{Topics: map[string]bool{"refunds": true}}}, someTime)
+	e.Obey(engine.Control{Version: version, Topics: map[string]bool{"refunds": true}}, someTime)
 	reader := NewReader(db, nil, postgres.DefaultSchema, testkit.Scan[string](t, db, `select millrace.anchor()`))
 	var sent []string
 	for range 10 {

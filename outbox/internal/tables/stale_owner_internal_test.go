@@ -48,7 +48,7 @@ func TestFrontiersOfAStaleOwnerAreNotStored(t *testing.T) {
 	progress := NewProgressStore(db, nil, postgres.DefaultSchema, first.Anchor)
 	var ahead []engine.TokenFrontier
 	for _, s := range old {
-		ahead = append(ahead, engine.TokenFrontier{Token: s.Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true})
+		ahead = append(ahead, engine.TokenFrontier{Token: s.Token, Snapshot: "9:9:", Position: 99, Well: true})
 	}
 	require.NoError(t, progress.Store(t.Context(), ahead))
 	require.NoError(t, progress.Release(t.Context(), ahead))
@@ -243,10 +243,10 @@ func TestNothingWorksUnderAnotherIncarnation(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, mine)
 	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_parked`))
-	held := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Held: true, Reason: engine.HoldStalled}}
+	held := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Snapshot: "9:9:", Position: 99, Held: true, Reason: engine.HoldStalled}}
 	require.NoError(t, NewLaneStore(db, postgres.DefaultSchema, r.Anchor).Write(t.Context(), held, nil))
 	require.Zero(t, testkit.Scan[int](t, db, `select count(*) from millrace.outbox_lane`))
-	ahead := []engine.TokenFrontier{{Token: shards[0].Token, Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Well: true}}
+	ahead := []engine.TokenFrontier{{Token: shards[0].Token, Snapshot: "9:9:", Position: 99, Well: true}}
 	require.NoError(t, progress.Store(t.Context(), ahead))
 	require.NoError(t, progress.Release(t.Context(), ahead))
 	require.Zero(t, testkit.Scan[int](t, db, `select max(frontier_position) from millrace.outbox_shard`))
@@ -337,13 +337,13 @@ func TestRowsAndLanesThatMeetATakeoverInProgressAreNotWritten(t *testing.T) {
 			first := enterRelay(t, db)
 			shards := claimAll(t, first)
 			lanes := NewLaneStore(db, postgres.DefaultSchema, first.Anchor)
-			before := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Frontier: engine.Frontier{Snapshot: "9:9:", Position: 9}, Reason: engine.HoldStalled}}
+			before := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Snapshot: "9:9:", Position: 9, Reason: engine.HoldStalled}}
 			require.NoError(t, lanes.Write(t.Context(), before, nil))
 			duringTakeover(t, db, first, func() (map[int16]bool, error) {
 				if name == "lanes dropped" {
 					return nil, lanes.Write(context.Background(), nil, before)
 				}
-				after := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Frontier: engine.Frontier{Snapshot: "9:9:", Position: 99}, Reason: engine.HoldStalled}}
+				after := []engine.LaneRow{{Token: shards[0].Token, Topic: "orders", Snapshot: "9:9:", Position: 99, Reason: engine.HoldStalled}}
 				return nil, lanes.Write(context.Background(), after, nil)
 			})
 			require.Equal(t, 9, testkit.Scan[int](t, db, `select frontier_position from millrace.outbox_lane`))

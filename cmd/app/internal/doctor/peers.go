@@ -25,7 +25,7 @@ func (e *examination) peerChecks(ctx context.Context) ([]Check, error) {
 	var mu sync.Mutex
 	asked := map[*peers.Contact][]Check{}
 	err = survey.Ask(ctx, func(ctx context.Context, c *peers.Contact) error {
-		there := &examination{Services: Services{DB: c.DB}, config: Config{Schema: c.Schema}}
+		there := &examination{DB: c.DB, config: Config{Schema: c.Schema}}
 		rights, err := there.peerRights(ctx, "peer.rights:"+c.Name)
 		if err == nil {
 			mu.Lock()

@@ -36,7 +36,7 @@ type topic struct {
 }
 
 func newTopic(t *testing.T, db *sql.DB, name string) *topic {
-	p := &topic{Config: Config{Schema: "millrace", Topic: name, Import: "march", Batch: 2, MaxRecordBytes: 1 << 20}, t: t, db: db}
+	p := &topic{Schema: "millrace", Topic: name, Import: "march", Batch: 2, MaxRecordBytes: 1 << 20, t: t, db: db}
 	p.Say = func(format string, args ...any) { p.said += fmt.Sprintf(format+"\n", args...) }
 	return p
 }

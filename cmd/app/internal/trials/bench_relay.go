@@ -162,7 +162,7 @@ transaction. No relay runs, so rss_mb, cpu_seconds and idle_queries_per_second a
 }
 
 func newWriteReport(writes []bench.Writes, s *command.Services) writeReport {
-	r := writeReport{benchReport: benchReport{Services: demoServices{Postgres: s.PostgresSource, Kafka: "not used"}}}
+	r := writeReport{Services: demoServices{Postgres: s.PostgresSource, Kafka: "not used"}}
 	for _, w := range writes {
 		run := writeRun{
 			Connections: w.Connections, Events: w.Events,
