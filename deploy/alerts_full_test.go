@@ -235,7 +235,7 @@ func TestOutagePagesOnceAndHasATrueLog(t *testing.T) {
 	letIn()
 	m.await("min(millrace_relay_shards) > 0 unless on () millrace:outage")
 	m.fired("MillraceDatabaseUnreachable shop")
-	lines = about(relay, relayAt, "database", "sent") // lockOut can end the session for wake-ups first, which then has its own lines
+	lines = about(relay, relayAt, "database", "wake-ups", "sent")
 	require.Len(t, lines, 3)
 	require.Regexp(t, "^The database (does not answer|refuses the relay);", lines[0], "an ended session or a refused login comes first")
 	require.Equal(t, []string{"The database still refuses the relay", "The database answers again"}, lines[1:])

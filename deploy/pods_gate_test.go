@@ -64,6 +64,8 @@ func (s site) lockOut(dsn string) (letIn func()) {
 	require.NoError(s.t, err)
 	role := parsed.User.Username()
 	s.execute("alter role " + role + " nologin")
+	// The sessions for wake-ups end last. If its pool still answered, a process would log that it has lost only that connection.
+	s.execute("select pg_terminate_backend(pid, 10000) from pg_stat_activity where usename = $1 and application_name <> 'millrace wake-up'", role)
 	s.execute("select pg_terminate_backend(pid) from pg_stat_activity where usename = $1", role)
 	return func() { s.execute("alter role " + role + " login") }
 }
