@@ -114,6 +114,26 @@ func TestAServiceGivesLibPQItsRootCertificateAndItsChoiceOfServer(t *testing.T) 
 	require.Equal(t, []any{root, pq.TargetSessionAttrsPrimary}, []any{config.SSLRootCert, config.TargetSessionAttrs})
 }
 
+func TestLibPQVerifiesTheHostIfVerifyCAHasNoRootCertificate(t *testing.T) {
+	home, root := t.TempDir(), rootFile(t)
+	t.Setenv("HOME", home)
+	requirePQ := func(want, settings string) {
+		t.Helper()
+		got, err := modeOfConnector("host=db sslmode=verify-ca " + settings)
+		require.NoError(t, err, settings)
+		require.Equal(t, want, got, settings)
+	}
+	const inline = "sslinline=true sslcert=CERT sslkey=KEY"
+	requirePQ("verify-full", "")
+	requirePQ("verify-ca", "sslrootcert="+root)
+	requirePQ("verify-ca", inline+" sslrootcert=ROOT")
+
+	require.NoError(t, os.Mkdir(filepath.Join(home, ".postgresql"), 0o700))
+	require.NoError(t, os.Rename(root, filepath.Join(home, ".postgresql", "root.crt")))
+	requirePQ("verify-ca", "")
+	requirePQ("verify-full", inline) // lib/pq then ignores that file
+}
+
 func requireMode(t *testing.T, want, address string) {
 	t.Helper()
 	for _, modeAt := range []func(string) (string, error){modeOfPool, modeOfConnector} {

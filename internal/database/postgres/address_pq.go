@@ -62,11 +62,22 @@ func resolveForPQ(address connstring.Address) (r pqReading, err error) {
 		return pqReading{}, err
 	}
 	r.config.SSLInline = inline
+	if r.config.SSLMode == pq.SSLModeVerifyCA && r.usesSystemRoots() {
+		r.config.SSLMode = pq.SSLModeVerifyFull // as pgx does, because anyone can get a certificate that those roots accept
+	}
 	if registered && r.config.SSLMode != pq.SSLModeDisable {
 		r.config.SSLMode = pq.SSLMode(mode)
 	}
 	r.needsPGX = !readable || r.exceedsPQ()
 	return r, nil
+}
+
+// usesSystemRoots reports whether lib/pq gets no root certificate: none from a setting, and none from ~/.postgresql/root.crt.
+func (r pqReading) usesSystemRoots() bool {
+	if r.config.SSLInline {
+		return r.config.SSLRootCert == ""
+	}
+	return !slices.ContainsFunc(attemptsOf(&r.pool.ConnConfig.Config), hasRoots)
 }
 
 // resolveUnambiguous is resolveForPQ for NewConnector and the command. Their addresses are often written for lib/pq, so it refuses one

@@ -61,6 +61,10 @@ func sslModeOf(config *pgconn.Config) string {
 
 func hasTLS(attempt *pgconn.FallbackConfig) bool { return attempt.TLSConfig != nil }
 
+func hasRoots(attempt *pgconn.FallbackConfig) bool {
+	return hasTLS(attempt) && attempt.TLSConfig.RootCAs != nil
+}
+
 func requiresTLS(mode string) bool { return connstring.Stronger(mode, "require") == mode }
 
 // isLocal reports whether a login goes only to loopback addresses and sockets.
@@ -74,7 +78,6 @@ func isLocal(config *pgconn.Config, hostaddr netip.Addr) bool {
 
 // namesRoot ignores ~/.postgresql/root.crt, unless there is a service. pgx reports that file like one that the service names.
 func namesRoot(address connstring.Address, config *pgconn.Config) bool {
-	hasRoots := func(a *pgconn.FallbackConfig) bool { return hasTLS(a) && a.TLSConfig.RootCAs != nil }
 	return setting(address, "sslrootcert", "PGSSLROOTCERT") != "" || serviceOf(address) != "" && slices.ContainsFunc(attemptsOf(config), hasRoots)
 }
 
