@@ -86,7 +86,7 @@ func lostInJSON(t reflect.Type, seen map[reflect.Type]bool) string {
 	return ""
 }
 
-// isJSONKey reports whether every supported version of Go can encode and decode map keys of this type.
+// isJSONKey reports whether encoding/json documents this type as a map key that it encodes and decodes.
 func isJSONKey(t reflect.Type) bool {
 	if kind := t.Kind(); kind == reflect.String || kind >= reflect.Int && kind <= reflect.Uintptr {
 		return true

@@ -28,6 +28,9 @@ func place(err error, into reflect.Type) string {
 	}
 	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		names, _ := declaredNames(into, kind.Field[:min(len(kind.Field), maxPathBytes)])
+		if len(names) == 0 {
+			return fmt.Sprintf("a value does not fit %s, at byte %d", kind.Type, kind.Offset)
+		}
 		return fmt.Sprintf("field %q does not fit %s, at byte %d", strings.Join(names, "."), kind.Type, kind.Offset)
 	}
 	return fmt.Sprintf("%T", err)

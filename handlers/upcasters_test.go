@@ -99,7 +99,7 @@ func TestWhatCannotBeUpcastIsPermanentAndNamed(t *testing.T) {
 		{event.New("order.split", []byte("1")), handlers.ErrNoUpcaster,
 			`handlers: upcaster is missing: "order.split" from version 1 to 2, on the way from 1 to 3`},
 		{event.New("order.bad", []byte(`"canary"`)), handlers.ErrUpcast,
-			`handlers: payload cannot be upcast: "order.bad" from version 1 to 2: field "" does not fit int, at byte 8`},
+			`handlers: payload cannot be upcast: "order.bad" from version 1 to 2: a value does not fit int, at byte 8`},
 		{event.New("order.worse", []byte("1")), broken, `handlers: payload cannot be upcast: "order.worse" from version 1 to 2: broken`},
 		{event.New("order.paid", []byte("1"), event.Meta(event.VersionKey, "one")), event.ErrInvalid,
 			`handlers: invalid event: event_version "one" is not a positive 32-bit integer`},

@@ -62,8 +62,9 @@ func resolveForPQ(address connstring.Address) (r pqReading, err error) {
 		return pqReading{}, err
 	}
 	r.config.SSLInline = inline
+	// Anyone can get a certificate that the system's roots accept, so only the host name identifies the server. pgx does the same.
 	if r.config.SSLMode == pq.SSLModeVerifyCA && r.usesSystemRoots() {
-		r.config.SSLMode = pq.SSLModeVerifyFull // as pgx does, because anyone can get a certificate that those roots accept
+		r.config.SSLMode = pq.SSLModeVerifyFull
 	}
 	if registered && r.config.SSLMode != pq.SSLModeDisable {
 		r.config.SSLMode = pq.SSLMode(mode)

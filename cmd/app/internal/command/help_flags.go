@@ -48,7 +48,8 @@ func headingOf(f *pflag.Flag) string {
 
 // groupedUsage returns cobra's usage text. If the command has many flags, it puts them under headings.
 func groupedUsage(cmd *cobra.Command) string {
-	if help := cmd.Flags().Lookup("help"); help != nil { // cobra adds it after readAsTyped, and pflag would print "[=true|false]" for it alone
+	// cobra adds --help after readAsTyped has run. Without typedValue, pflag prints "[=true|false]" after this flag only.
+	if help := cmd.Flags().Lookup("help"); help != nil {
 		help.Value = typedValue{Value: help.Value}
 	}
 	groups := map[string]*pflag.FlagSet{}
