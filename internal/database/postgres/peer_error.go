@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"net"
 	"syscall"
@@ -42,7 +41,7 @@ func DescribePeer(err error) string {
 		return "its address has a parameter that cannot be used"
 	case LacksTLS(err):
 		return "its server has no TLS: turn TLS on there, or add sslmode=disable"
-	case errors.As(err, new(*tls.CertificateVerificationError)):
+	case HasBadCertificate(err):
 		return "its certificate is not trusted"
 	case errors.As(err, new(*net.DNSError)):
 		return "its host name cannot be resolved"

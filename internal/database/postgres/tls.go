@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -112,6 +113,13 @@ const refusedTLS = "server refused TLS connection"
 // also has that text beside the server's own answer to the login without TLS, which is then the cause.
 func LacksTLS(err error) bool {
 	return errors.Is(err, pq.ErrSSLNotSupported) || err != nil && State(err) == "" && strings.Contains(err.Error(), refusedTLS)
+}
+
+// HasBadCertificate reports whether a login has failed because the server's certificate was refused. With verify-ca, the drivers
+// check it themselves, and return the bare errors of package x509.
+func HasBadCertificate(err error) bool {
+	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.UnknownAuthorityError)) ||
+		errors.As(err, new(x509.HostnameError)) || errors.As(err, new(x509.CertificateInvalidError))
 }
 
 // ExplainTLS adds the remedy if the server offers no TLS.
