@@ -128,24 +128,8 @@ func asRoot(root *cobra.Command) {
 		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 			return unknownCommand(cmd, args) // the flags belong to a misspelt command
 		}
-		return nearestFlag(cmd, wanted(err))
+		return nearestFlag(cmd, err)
 	})
-}
-
-// wanted replaces the text of a strconv error with the kind of value that the flag takes.
-func wanted(err error) error {
-	value, ok := errors.AsType[*strconv.NumError](err)
-	if !ok {
-		return err
-	}
-	use := "use a number"
-	switch {
-	case value.Func == "ParseBool":
-		use = "use true or false"
-	case errors.Is(value, strconv.ErrRange):
-		use = "the number is too large"
-	}
-	return errors.New(strings.TrimSuffix(err.Error(), value.Error()) + use)
 }
 
 // Group returns a command that only holds subcommands.
