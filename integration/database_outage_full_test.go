@@ -197,10 +197,8 @@ func TestAListenerKilledTwentyTimesLosesNoWakeUp(t *testing.T) {
 func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 4)
-	old, promoted := testkit.StartPostgres(t), testkit.StartPostgres(t)
-	s.onServer(promoted.DSN())
-	after := *s
-	s.onServer(old.DSN())
+	pair := testkit.StartPair(t) // a server that is no copy would be another database, whose offsets Handle refuses
+	s.onServer(pair.Primary.DSN())
 	busy, idle := s.name("busy"), s.name("idle")
 	var proxies []*testkit.Proxy
 	for _, consumer := range []string{busy, idle} {
@@ -227,13 +225,18 @@ func TestConsumersLeaveAServerThatHasBecomeReadOnly(t *testing.T) {
 	s.await(func() bool {
 		return s.count("select count(*) where current_setting('transaction_read_only')::boolean") == 1
 	})
+	pair.SetSynchronous(false)
+	after := *s
+	after.dsn = pair.Standby.DSN()
+	after.db = testkit.Open(t, "postgres", after.dsn)
+	require.True(t, testkit.Scan[bool](t, after.db, "select pg_promote()"))
 	testkit.Exec(t, after.db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, payload, headers, due_at, sequence, attempts)
 		values ($1, 'parked', 'parked', $2, sha256('x'), 'x', '{"event_id": "parked"}', millrace.clock(), 1, 0)`, idle, s.topic)
 	for _, proxy := range proxies {
-		proxy.Lead(t, promoted.DSN())
+		proxy.Lead(t, after.dsn)
 	}
-	after.awaitEffects(idle, "parked")
+	after.awaitEffects(idle, "a-v1", "b-v1", "c-v1", "d-v1", "parked")
 	produce("e", "f", "g", "h")
-	after.awaitEffects(busy, "e-v1", "f-v1", "g-v1", "h-v1")
+	after.awaitEffects(busy, "a-v1", "b-v1", "c-v1", "d-v1", "e-v1", "f-v1", "g-v1", "h-v1")
 	require.Zero(t, after.count("select count(*) from millrace.inbox where state <> 'done' or attempts > 1"))
 }
