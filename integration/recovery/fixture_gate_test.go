@@ -179,6 +179,10 @@ func (s *service) usualBacklog(jobs int) int {
 	return s.backlog()
 }
 
+// inWork returns how many jobs are in work at the writer's full rate, if each takes that long. No consumer has a smaller backlog then.
+// usualBacklog can be smaller, because a busy machine slows the writer.
+func inWork(perSecond int, each time.Duration) int { return int(float64(perSecond) * each.Seconds()) }
+
 // awaitRecovery waits until all jobs written so far have taken effect, and the backlog has at most that size.
 func (s *service) awaitRecovery(size int, limit time.Duration) {
 	s.t.Helper()

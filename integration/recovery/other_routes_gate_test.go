@@ -44,7 +44,7 @@ func (s *service) drainBesideOtherRoutes() {
 	s.await("the first replica reads", patience, func() bool { return s.count("millrace.inbox") == 1 })
 	s.start(handlers.ConsumerConfig{Park: &middleware.Park{MaxRounds: 1000, MaxDelay: 2 * time.Second}}, s.call())
 	s.write(perSecond, 20)
-	usual := s.usualBacklog(2 * perSecond)
+	usual := max(s.usualBacklog(2*perSecond), inWork(perSecond, s.workTime))
 	repair := s.fail(errDown)
 	s.await("the backlog grows", patience, func() bool { return s.backlog() >= usual+24 })
 	repair()

@@ -74,7 +74,7 @@ func tryEachTrouble(t *testing.T, broker pipeline.Broker) {
 			s.workTime, s.config.Upkeep.Mode = workTime, router.UpkeepOff
 			s.start(patient, trial.route(s))
 			s.write(perSecond, trial.keys)
-			usual := s.usualBacklog(2 * perSecond)
+			usual := max(s.usualBacklog(2*perSecond), inWork(perSecond, workTime))
 			end := trial.trouble(s)
 			s.await("the backlog grows", patience, func() bool { return s.backlog() >= usual+growth })
 			end()
@@ -102,7 +102,7 @@ func failWithBatches(t *testing.T, broker pipeline.Broker) {
 	s.config.Batch = 30
 	s.start(patient, s.handler())
 	s.write(rate, 20)
-	usual := s.usualBacklog(2 * rate)
+	usual := max(s.usualBacklog(2*rate), inWork(rate, 2*time.Second))
 	repair := s.fail(errDown)
 	s.await("keys are blocked", patience, func() bool { return s.count("millrace.inbox where state = 'blocked'") >= growth })
 	repair()
