@@ -164,7 +164,7 @@ func TestBusyWorkersKeepTheirRateWithFewRecordsInMemory(t *testing.T) {
 }
 
 func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
-	const stuck = "stuck"
+	const stuck, recordSize = "stuck", 20_000
 	// Every so many records, one belongs to one of the stuck keys.
 	mixed := func(every, keys int) func(int) string {
 		return func(offset int) string {
@@ -187,8 +187,15 @@ func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
 		}
 		ackAfter(5 * time.Millisecond)(msg)
 	}
+	// The first records of a read can get a slice of their own, by chance. A later one always shares its slice with the rest.
+	amidFirstRead := func(offset int) string {
+		if offset == readSize/recordSize/2 {
+			return stuck
+		}
+		return inTurn(500)(offset)
+	}
 	hangInSlice := func(records []transport.Record) {
-		if records[0].Message.UUID == stuck+"0" {
+		if slices.ContainsFunc(records, func(r transport.Record) bool { return isStuck(r.Message) }) {
 			<-records[0].Message.Context().Done()
 			return
 		}
@@ -198,10 +205,10 @@ func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
 		"one slow record":               {key: mixed(100_000, 1), handle: hang},
 		"a slow key with many records":  {key: mixed(2, 1), handle: hang},
 		"more nacked keys than workers": {key: mixed(2, 40), handle: nack},
-		"a slow slice":                  {key: mixed(100_000, 1), take: hangInSlice},
+		"a slow slice":                  {key: amidFirstRead, take: hangInSlice},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b.parallelism, b.size = 16, 20_000
+			b.parallelism, b.size = 16, recordSize
 			thrifty, plain := b.compare(t)
 			require.GreaterOrEqual(t, thrifty.handled, plain.handled)
 			require.LessOrEqual(t, thrifty.peakBytes, int64(64*mebibyte+readSize))
