@@ -3,6 +3,7 @@ package service_test
 import (
 	"context"
 	"database/sql"
+	"net/netip"
 	"os"
 	"testing"
 	"time"
@@ -106,4 +107,14 @@ func consumeOne(t *testing.T, brokers []string, topic string) string {
 	require.NoError(t, fetches.Err())
 	require.Equal(t, 1, fetches.NumRecords())
 	return string(fetches.Records()[0].Value)
+}
+
+// While a server starts or restarts, its port is closed. Linux gives the ports from 32768 on to any socket that asks for one.
+func TestAServerGetsNoPortThatTheSystemAssigns(t *testing.T) {
+	broker := startKafka(t, service.KafkaConfig{StateDir: stateDir(t)})
+
+	address, err := netip.ParseAddrPort(broker.Brokers()[0])
+
+	require.NoError(t, err)
+	require.Less(t, address.Port(), uint16(32768))
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/tools/service/supervision"
 )
 
 const (
@@ -37,7 +39,8 @@ func PgBouncer(t testing.TB, dsn string) string {
 	behind, err := url.Parse(dsn)
 	require.NoError(t, err)
 	dir := StateDir(t)
-	port := freePort(t)
+	port, err := supervision.FreePort()
+	require.NoError(t, err)
 	config := filepath.Join(dir, "pgbouncer.ini")
 	require.NoError(t, os.WriteFile(config, []byte(poolerConfig(behind, port)), 0o600))
 
@@ -102,14 +105,4 @@ func listens(address string) bool {
 		<-time.After(10 * time.Millisecond)
 	}
 	return false
-}
-
-// freePort returns a port that was free a moment ago.
-func freePort(t testing.TB) int {
-	t.Helper()
-	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	port := listener.Addr().(*net.TCPAddr).Port
-	require.NoError(t, listener.Close())
-	return port
 }

@@ -2,7 +2,6 @@ package supervision
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -106,29 +105,6 @@ func (c credential) admit(stateDir string, handOver bool) error {
 		}
 	}
 	return os.Lchown(stateDir, c.uid, c.gid)
-}
-
-// PickPort returns the service's previous port, so that its address survives a restart. If that port is unknown or
-// taken, it returns any free port.
-func PickPort(file string) (int, error) {
-	if content, err := os.ReadFile(file); err == nil {
-		if port, err := strconv.Atoi(strings.TrimSpace(string(content))); err == nil {
-			if listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-				return port, listener.Close()
-			}
-		}
-	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	port := listener.Addr().(*net.TCPAddr).Port
-	return port, listener.Close()
-}
-
-// KeepPort writes the port down for PickPort.
-func KeepPort(file string, port int) error {
-	return os.WriteFile(file, []byte(strconv.Itoa(port)+"\n"), 0o644)
 }
 
 // QuoteTail is the end of a log file, ready to be appended to an error, and empty when there is none.
