@@ -271,7 +271,7 @@ func TestPostgresExcludesKafkaAndPeers(t *testing.T) {
 }
 
 func TestAMappingIsNoValueWhateverItsKeys(t *testing.T) {
-	for _, mapping := range []string{"{}", "{~: a}", "{!!int 1: a}"} {
+	for _, mapping := range []string{"{}", "{!!null ~: a}", "{!!int 1: a}"} {
 		_, _, err := config.Load(config.Sources{File: write(t, "millrace.yaml", "relay:\n  name: "+mapping), Environment: environment()})
 		require.ErrorContains(t, err, "write a single value", mapping)
 	}
