@@ -1,8 +1,10 @@
 package command
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -71,7 +73,22 @@ func (v typedValue) Set(text string) (err error) {
 	if err != nil {
 		return err
 	}
-	return v.Value.Set(fmt.Sprint(value))
+	if text = fmt.Sprint(value); v.overflows(text) {
+		return errors.New("the number is too large")
+	}
+	return v.Value.Set(text)
+}
+
+// overflows reports whether the flag's type cannot hold the number. pflag would only say that it is no integer.
+func (v typedValue) overflows(number string) bool {
+	var err error
+	switch v.Type() {
+	case "int32":
+		_, err = strconv.ParseInt(number, 0, 32)
+	case "uint64":
+		_, err = strconv.ParseUint(number, 0, 64)
+	}
+	return errors.Is(err, strconv.ErrRange)
 }
 
 // list drops the spaces around commas. Names of files and groups may contain spaces, and quoted items stay as they are.
