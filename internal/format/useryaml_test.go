@@ -32,11 +32,13 @@ func TestAMistakeInYAMLIsNamedWithItsLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: @b\n":              "write valid YAML: line 1: found character that cannot start any token",
 		"a: b\nc: 'd'# e\n":    "write valid YAML: line 2: found a comment without preceding whitespace",
-		"a:\n  b: 1\n c: 2\n":  "write valid YAML: lines 1 to 3: did not find expected key",
-		"a: b\nc: 'd\ne: f":    "write valid YAML: lines 2 to 3: found unexpected end of stream",
+		"a:\n  b: 1\n c: 2\n":  "write valid YAML: line 3, in the part that begins at line 1: did not find expected key",
+		"a: b\nc: 'd\ne: f":    "write valid YAML: line 3, in the part that begins at line 2: found unexpected end of stream",
 		"a: b\nc: *s3cret\n":   "write valid YAML: line 2",
 		"a: b\nc: !s3{cret\n":  "write valid YAML: line 2: a value that begins with ! needs quotes",
 		"a: b\nc: !s3cret\n":   "line 2: a value that begins with ! needs quotes",
+		"a: b\nc: !!s3cret\n":  "line 2: a value that begins with ! needs quotes",
+		"a: b\nc: ! d\n":       "line 2: a value that begins with ! needs quotes",
 		"a: b\n: c\n":          `line 2 has no key: write valid YAML, as "key: value"`,
 		"a: b\nc: !!int s3c\n": "write valid YAML",
 	} {
