@@ -10,7 +10,7 @@ import (
 )
 
 // PickPort returns the service's previous port, so that its address survives a restart. If that port is unknown or
-// taken, it returns FreePort.
+// taken, it returns a port from FreePort.
 func PickPort(file string) (int, error) {
 	if content, err := os.ReadFile(file); err == nil {
 		if port, err := strconv.Atoi(strings.TrimSpace(string(content))); err == nil && tryPort(port) == nil {
@@ -23,7 +23,7 @@ func PickPort(file string) (int, error) {
 // FreePort returns a free port on loopback for a server that opens it later. The port lies below those that Linux and macOS
 // assign by default, because any other socket could get one of those while the server starts or restarts.
 func FreePort() (port int, err error) {
-	const first, count, tries = 20_000, 10_000, 100
+	const first, count, tries = 12_000, 14_000, 100 // ends before the ports of docker-compose.yml
 	for range tries {
 		port = first + rand.IntN(count)
 		if err = tryPort(port); err == nil {
