@@ -179,7 +179,7 @@ func (s *service) usualBacklog(jobs int) int {
 	return s.backlog()
 }
 
-// inWork returns how many jobs are in work at the writer's full rate, if each takes that long. No consumer has a smaller backlog then.
+// inWork returns how many jobs run at the writer's full rate, if each takes the given time. No consumer has a smaller backlog then.
 // usualBacklog can be smaller, because a busy machine slows the writer.
 func inWork(perSecond int, each time.Duration) int { return int(float64(perSecond) * each.Seconds()) }
 

@@ -102,7 +102,7 @@ func failWithBatches(t *testing.T, broker pipeline.Broker) {
 	s.config.Batch = 30
 	s.start(patient, s.handler())
 	s.write(rate, 20)
-	usual := max(s.usualBacklog(2*rate), inWork(rate, 2*time.Second))
+	usual := max(s.usualBacklog(2*rate), inWork(rate, 2*time.Second)) // slowCommitSQL makes each commit take 2 s
 	repair := s.fail(errDown)
 	s.await("keys are blocked", patience, func() bool { return s.count("millrace.inbox where state = 'blocked'") >= growth })
 	repair()

@@ -187,7 +187,7 @@ func TestStuckKeysLetAsManyOthersPassWithThriftyReads(t *testing.T) {
 		}
 		ackAfter(5 * time.Millisecond)(msg)
 	}
-	// The first records of a read can get a slice of their own, by chance. A later one always shares its slice with the rest.
+	// The first record of a read can get a slice of its own, by chance. So the stuck record lies in the middle of the read.
 	amidFirstRead := func(offset int) string {
 		if offset == readSize/recordSize/2 {
 			return stuck
