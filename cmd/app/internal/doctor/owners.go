@@ -18,11 +18,7 @@ var owners = subject{
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		const name = "schema.owners"
-		script, err := migrations.SQL(migrations.Config{})
-		if err != nil {
-			return nil, err
-		}
-		strays, err := objects.CreatedBy(script).Strays(ctx, e.DB, e.config.Schema)
+		strays, err := e.objects.Strays(ctx, e.DB, e.config.Schema)
 		if err != nil {
 			return nil, err
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/database/objects"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
@@ -200,6 +201,7 @@ type examination struct {
 	config   Config
 	operator *outboxdb.Operator
 	reader   outboxdb.Reader
+	objects  objects.Names // Millrace's own; found before the checks, so that the search uses up no check's time limit
 	admin    *ask.Admin
 	debezium bool // it is the carrier; set by its subject, for the later ones
 
@@ -220,6 +222,11 @@ func Examine(ctx context.Context, s Services, c Config) ([]Check, error) {
 		if e.operator, err = outboxdb.NewOperator(s.DB, outboxdb.OperatorConfig{Schema: c.Schema}); err != nil {
 			return nil, err
 		}
+		script, err := migrations.SQL(migrations.Config{})
+		if err != nil {
+			return nil, err
+		}
+		e.objects = objects.CreatedBy(script)
 	}
 	if s.Kafka != nil {
 		e.admin = ask.Kafka(s.Kafka)
