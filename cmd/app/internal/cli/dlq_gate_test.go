@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -500,24 +499,11 @@ func TestADetachedReplayIsDrivenByAProcessWithTheRole(t *testing.T) {
 	do(0, "dlq", "replay", "e-00", "e-01", "e-02", "--consumer", "billing", "--detach", "--reason", "r", "--json").document(t, &d)
 	require.Equal(t, []any{"running", 3}, []any{d.State, d.Remaining})
 
-	log := filepath.Join(t.TempDir(), "log")
-	file, err := os.Create(log)
-	require.NoError(t, err)
-	role := command(t, millrace, []string{"MILLRACE_DATABASE_URL=" + dsn}, "run", "--roles", "replay", "--listen", "127.0.0.1:0")
-	role.Stdout, role.Stderr = file, file
-	require.NoError(t, role.Start())
-	require.NoError(t, file.Close())
-	require.Eventually(t, func() bool {
-		do(0, "dlq", "replay", "--resume", d.ReplayID, "--dry-run", "--json").document(t, &d)
-		return d.State == "done"
-	}, time.Minute, 50*time.Millisecond)
-	require.Equal(t, 3, d.Replayed)
-	require.NoError(t, role.Process.Signal(syscall.SIGTERM))
-	_ = role.Wait()
-	text, err := os.ReadFile(log)
-	require.NoError(t, err)
-	require.Equal(t, 0, role.ProcessState.ExitCode(), string(text))
-	require.Contains(t, string(text), "Replay is done")
+	role := startRelayWith(t, []string{"MILLRACE_DATABASE_URL=" + dsn}, "--roles", "replay")
+	testkit.Eventually(t, func() bool { return strings.Contains(role.text(), "Replay is done") }, time.Minute, 20*time.Millisecond)
+	do(0, "dlq", "replay", "--resume", d.ReplayID, "--dry-run", "--json").document(t, &d)
+	require.Equal(t, []any{"done", 3}, []any{d.State, d.Replayed})
+	role.stop(syscall.SIGTERM, 0)
 	do(0, "dlq", "replay", "e-03", "--wait", "--reason", "r", "--json").document(t, &d)
 	require.Equal(t, []any{"done", 1}, []any{d.State, d.Replayed})
 }
