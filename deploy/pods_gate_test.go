@@ -64,8 +64,11 @@ func (s site) lockOut(dsn string) (letIn func()) {
 	require.NoError(s.t, err)
 	role := parsed.User.Username()
 	s.execute("alter role " + role + " nologin")
+	// The pools' sessions get their signals together, before the wait for each. Otherwise some would still answer after the first has ended.
+	const pools = "from pg_stat_activity where usename = $1 and application_name <> 'millrace wake-up'"
+	s.execute("select pg_terminate_backend(pid) "+pools, role)
+	s.execute("select pg_terminate_backend(pid, 10000) "+pools, role)
 	// The sessions for wake-ups end last. If its pool still answered, a process would log that it has lost only that connection.
-	s.execute("select pg_terminate_backend(pid, 10000) from pg_stat_activity where usename = $1 and application_name <> 'millrace wake-up'", role)
 	s.execute("select pg_terminate_backend(pid) from pg_stat_activity where usename = $1", role)
 	return func() { s.execute("alter role " + role + " login") }
 }
