@@ -60,8 +60,8 @@ func ContextWithQueue(ctx context.Context, tx *sql.Tx, queue func(query string, 
 // one. An event that queues the same key twice fails.
 //
 // The query must have the form "insert into ... values ($1, $2, ...)", optionally with "on conflict". The values must not contain
-// constants, calls or casts. Arguments can be strings, numbers, booleans, times, bytes, pointers to these, and types with a Value
-// method. Their values are taken at the call. If a type of your own has other methods, convert the value to one of these types first.
+// constants, calls or casts. Arguments can be strings, numbers, booleans, times, bytes, a uuid.UUID, pointers to these, and types with a
+// Value method. Their values are taken at the call. If a type of your own has other methods, convert the value to one of these types first.
 //
 // For any other query or argument, use ExecContext. Otherwise QueueInsert returns an error, and the event fails even if your handler
 // ignores that error. A call after the handler has returned queues nothing; its error does not fail the event.

@@ -3,11 +3,12 @@ package handlers
 import (
 	"bytes"
 	"encoding"
-	"encoding/json"
+	"encoding/json/v2"
 	"fmt"
 	"reflect"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/jsonfield"
 )
 
 func encodeResult[R any](step string, result R) ([]byte, error) {
@@ -72,11 +73,13 @@ func lostInJSON(t reflect.Type, seen map[reflect.Type]bool) string {
 		return lostInJSON(t.Elem(), seen)
 	case reflect.Struct:
 		for field := range t.Fields() {
-			if field.Tag.Get("json") == "-" || field.Name == "_" || field.Type.Size() == 0 {
+			switch f := jsonfield.Of(field); {
+			case f.Omitted || field.Name == "_" || field.Type.Size() == 0:
 				continue
-			}
-			if promotes := field.Anonymous && field.Type.Kind() == reflect.Struct; !field.IsExported() && !promotes {
+			case f.Hidden || !field.IsExported() && field.Type.Kind() == reflect.Pointer: // the decoder cannot set that pointer
 				return fmt.Sprintf("the unexported field %s of %s", field.Name, t)
+			case f.Refused:
+				return fmt.Sprintf("the field %s of %s, whose tag has the option format", field.Name, t)
 			}
 			if lost := lostInJSON(field.Type, seen); lost != "" {
 				return lost
@@ -86,15 +89,17 @@ func lostInJSON(t reflect.Type, seen map[reflect.Type]bool) string {
 	return ""
 }
 
-// isJSONKey reports whether encoding/json documents this type as a map key that it encodes and decodes.
+// isJSONKey reports whether encoding/json encodes and decodes this type as a map key.
 func isJSONKey(t reflect.Type) bool {
-	if kind := t.Kind(); kind == reflect.String || kind >= reflect.Int && kind <= reflect.Uintptr {
+	if kind := t.Kind(); kind == reflect.String || kind >= reflect.Int && kind <= reflect.Float64 {
 		return true
 	}
-	return t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) && reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+	encodes := t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) || t.Implements(reflect.TypeFor[encoding.TextAppender]())
+	return encodes && reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
 func decodesItself(t reflect.Type) bool {
 	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+	return p.Implements(reflect.TypeFor[json.UnmarshalerFrom]()) || p.Implements(reflect.TypeFor[json.Unmarshaler]()) ||
+		p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }

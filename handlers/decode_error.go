@@ -1,13 +1,14 @@
 package handlers
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/millrace-go/millrace/internal/format/jsonfield"
 )
 
 // maxPathBytes bounds the search in a field's path, whose length the payload decides.
@@ -52,14 +53,14 @@ func declaredNames(t reflect.Type, path string, embedding ...reflect.Type) (name
 		}
 	case reflect.Struct:
 		for field := range t.Fields() {
-			tagged, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			name := cmp.Or(tagged, field.Name)
+			f := jsonfield.Of(field)
+			name := f.Name
 			if n := len(name); len(path) >= n && strings.EqualFold(path[:n], name) && (len(path) == n || path[n] == '.') {
 				if inner, ok := declaredNames(field.Type, strings.TrimPrefix(path[n:], ".")); ok {
 					return append([]string{name}, inner...), true
 				}
 			}
-			if field.Anonymous && tagged == "" { // a later field may still hide the embedded one
+			if f.Embedded { // a later field may still hide the embedded one
 				if inner, ok := declaredNames(field.Type, path, append(embedding, t)...); ok {
 					names, found = append([]string{name}, inner...), true
 				}

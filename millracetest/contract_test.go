@@ -2,6 +2,7 @@ package millracetest_test
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"os"
 	"testing"
 	"time"
@@ -69,6 +70,32 @@ func TestContractFailsWhenAFieldIsLostOrRetypedWithoutANewVersion(t *testing.T) 
 	require.Contains(t, breach[first](3, 1, 2), "commit the file")
 	require.NoError(t, os.WriteFile("testdata/contracts/..%2Forder.paid.json", []byte("<<<<<<<"), 0o600))
 	require.Contains(t, breach[retyped](2, 1), "is damaged")
+}
+
+// money is a number on the wire.
+type money struct{ Cents int64 }
+
+func (m money) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(jsontext.Int(m.Cents)) }
+
+func TestContractFollowsTheMethodsAndTagsOfJSON(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("CI", "")
+	type address struct{ City string }
+	type first struct {
+		Total   money
+		Address address `json:",embed"`
+	}
+	type flat struct {
+		Total money
+		City  string
+	}
+	type nested struct {
+		Total   struct{ Cents int64 }
+		Address address
+	}
+	require.Empty(t, breach[first](1))
+	require.Empty(t, breach[flat](1))
+	require.Contains(t, breach[nested](1), "field $.City is gone; field $.Total was millracetest_test.money and is object")
 }
 
 func TestAContractIsTheSameInEachVersionOfGo(t *testing.T) {

@@ -3,7 +3,7 @@ package millracetest
 import (
 	"cmp"
 	"encoding"
-	"encoding/json"
+	"encoding/json/v2"
 	"fmt"
 	"maps"
 	"reflect"
@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/millrace-go/millrace/internal/format/jsonfield"
 )
 
 // shape has the type of each field of a payload by its path, such as $.items[].price.
@@ -51,8 +53,8 @@ func (s shape) addJSON(path string, t reflect.Type, open []reflect.Type) {
 		return
 	}
 	open = append(open, t)
-	switch kind, pointer := t.Kind(), reflect.PointerTo(t); {
-	case pointer.Implements(reflect.TypeFor[json.Marshaler]()), pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
+	switch kind := t.Kind(); {
+	case encodesItself(t):
 		s[path] = stableNames(t.String())
 	case kind == reflect.Pointer:
 		s.addJSON(path, t.Elem(), open)
@@ -76,24 +78,29 @@ func (s shape) addJSON(path string, t reflect.Type, open []reflect.Type) {
 	}
 }
 
+func encodesItself(t reflect.Type) bool {
+	return slices.ContainsFunc([]reflect.Type{
+		reflect.TypeFor[json.MarshalerTo](), reflect.TypeFor[json.Marshaler](),
+		reflect.TypeFor[encoding.TextAppender](), reflect.TypeFor[encoding.TextMarshaler](),
+	}, reflect.PointerTo(t).Implements)
+}
+
 func (s shape) addFields(path string, t reflect.Type, open []reflect.Type) {
 	var embedded []reflect.Type
 	for field := range t.Fields() {
-		tag := field.Tag.Get("json")
-		name, options, _ := strings.Cut(tag, ",")
-		inner := field.Type
-		if inner.Kind() == reflect.Pointer {
-			inner = inner.Elem()
-		}
-		embeds := field.Anonymous && inner.Kind() == reflect.Struct
-		own := path + "." + cmp.Or(name, field.Name)
+		f := jsonfield.Of(field)
+		own := path + "." + f.Name
 		switch {
-		case tag == "-", !field.IsExported() && !embeds, s[own] != "" && !(embeds && name == ""): // an outer field hides an embedded one
-		case embeds && name == "":
-			embedded = append(embedded, inner)
-		default:
+		case f.Omitted, f.Hidden:
+		case f.Embedded && f.Type.Kind() == reflect.Struct:
+			embedded = append(embedded, f.Type)
+		case f.Embedded && f.Type.Kind() == reflect.Map:
+			s.addJSON(path+".*", f.Type.Elem(), open)
+		case f.Embedded:
+			s.addJSON(path+".*", f.Type, open)
+		case s[own] == "": // an outer field hides an embedded one
 			s.addJSON(own, field.Type, open)
-			if slices.Contains(strings.Split(options, ","), "string") {
+			if f.Quoted {
 				s[own] += " in a string"
 			}
 		}

@@ -3,6 +3,8 @@ package calls_test
 import (
 	"context"
 	"database/sql"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"net/http"
 	"testing"
 	"time"
@@ -33,10 +35,21 @@ func (p *process) errors() (texts []string) {
 	return texts
 }
 
+// money has no exported field, but comes back from JSON.
+type money struct{ cents int64 }
+
+func (m *money) MarshalJSONTo(e *jsontext.Encoder) error { return json.MarshalEncode(e, m.cents) }
+func (m *money) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return json.UnmarshalDecode(d, &m.cents)
+}
+
 func TestRegistrationWarnsOrRefuses(t *testing.T) {
 	t.Parallel()
 	type hidden struct{ declined bool }
 	type inner struct{ ID string }
+	type formatted struct {
+		At time.Time `json:",format:unix"` //nolint:staticcheck // encoding/json refuses it
+	}
 	type whole struct {
 		inner
 		At    time.Time
@@ -55,6 +68,9 @@ func TestRegistrationWarnsOrRefuses(t *testing.T) {
 		{route: returning(struct{ All []*hidden }{}), refusal: "the unexported field declined"},
 		{route: returning(&http.Response{}), refusal: "returns *http.Response, but JSON cannot keep the interface io.ReadCloser"},
 		{route: returning(map[inner]int{}), refusal: "the keys of"},
+		{route: returning(formatted{}), refusal: "the field At of calls_test.formatted, whose tag has the option format"},
+		{route: returning(struct{ *inner }{}), refusal: "the unexported field inner"},
+		{route: returning(map[float64]money{})},
 		{route: returning(whole{ID: "1"})},
 		{route: returning(timestamppb.Now())},
 		{route: returning(struct{}{})},

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"reflect"
 	"time"
+	"uuid"
 
 	"github.com/jackc/pgx/v5/pgtype"
 )
@@ -42,14 +43,14 @@ func plainCopy(arg any) (any, error) {
 	return nil, fmt.Errorf("a %T cannot be queued: convert it to a text, number, time or bytes without methods of its own, or use ExecContext", arg)
 }
 
-// basicCopy copies a boolean, number, string, time or byte slice, or the target of a pointer to one. A nil pointer becomes nil. It
-// refuses any type with methods except time.Time, because a driver might use them to encode the value.
+// basicCopy copies a boolean, number, string, time, UUID or byte slice, or the target of a pointer to one. A nil pointer becomes nil. It
+// refuses any other type with methods, because a driver might use them to encode the value.
 func basicCopy(v reflect.Value) (value any, ok bool) {
 	if v.Kind() == reflect.Pointer {
 		if v.IsNil() {
 			return nil, true
 		}
-		if v.Type() != reflect.TypeFor[*time.Time]() && v.Type().NumMethod() > 0 {
+		if t := v.Type(); t != reflect.TypeFor[*time.Time]() && t != reflect.TypeFor[*uuid.UUID]() && t.NumMethod() > 0 {
 			return nil, false
 		}
 		v = v.Elem()
@@ -57,8 +58,11 @@ func basicCopy(v reflect.Value) (value any, ok bool) {
 	if !v.IsValid() { // the argument is nil
 		return nil, true
 	}
-	if at, ok := v.Interface().(time.Time); ok {
-		return at, true
+	switch known := v.Interface().(type) {
+	case time.Time:
+		return known, true
+	case uuid.UUID: // each driver converts it as for ExecContext
+		return known, true
 	}
 	if v.Type().NumMethod() > 0 {
 		return nil, false

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	stduuid "uuid"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -227,12 +228,14 @@ func TestQueuedArgumentsArriveAsTheyWere(t *testing.T) {
 		testkit.Exec(t, r.db, "create table kind (t text, j jsonb, b bytea, i int, f double precision, o boolean, at timestamptz, u uuid)")
 		const insert = "insert into kind (t, j, b, i, f, o, at, u) values ($1, $2, $3, $4, $5, $6, $7, $8)"
 		at := time.Date(2026, 1, 2, 3, 4, 5, 6000, time.FixedZone("", 3600))
-		none := (*string)(nil)
+		none, id := (*string)(nil), stduuid.NewV7()
 		for i, args := range [][]any{
 			{`it's "ü" \n €😀 $1`, []byte(`{"a": "b\n\u0041ü"}`), []byte{0, 1, 255, '\\'}, -5, 1.5e-300, true, at, "b1f2c0de-0000-4000-8000-000000000001"},
 			{"", `{"a": "\\x41"}`, []byte{}, uint16(7), math.Inf(-1), false, at.UTC(), "b1f2c0de-0000-4000-8000-000000000001"},
 			{(*text)(nil), json.RawMessage(`["ü"]`), json.RawMessage("raw"), new(int), float32(0.1), new(bool), &at, uuid.MustParse("b1f2c0de-0000-4000-8000-000000000001")},
 			{text("named"), text("[1]"), raw("named"), int8(1), rune(1), sql.NullBool{}, sql.Null[time.Time]{V: at, Valid: true}, &uuid.NullUUID{}},
+			{id, nil, []byte{}, 1, 1.0, true, at, id},
+			{&id, nil, []byte{}, 1, 1.0, true, at, &id},
 			{none, json.RawMessage(`["ü"]`), []byte(nil), sql.NullInt64{}, math.NaN(), nil, sql.NullTime{}, nil},
 		} {
 			outcome, err := r.store.Once(t.Context(), paid(fmt.Sprint("e-", i)), inbox.Limits{}, func(ctx context.Context, tx *sql.Tx) error {
