@@ -6,11 +6,11 @@ package inboxops
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
+	"encoding/json/jsontext"
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
+	"strconv"
 )
 
 // maxDifferences is how many differences a PayloadDiff lists.
@@ -74,7 +74,7 @@ type absent struct{}
 
 // compare adds the differences between two JSON values, which are at path in their documents. It descends into two objects or two
 // arrays. Any other pair is one difference, unless the values are equal.
-func (d *PayloadDiff) compare(path string, before, after any) {
+func (d *PayloadDiff) compare(path jsontext.Pointer, before, after any) {
 	if len(d.Differences) == maxDifferences {
 		return
 	}
@@ -82,21 +82,20 @@ func (d *PayloadDiff) compare(path string, before, after any) {
 	case map[string]any:
 		if changed, ok := after.(map[string]any); ok {
 			for _, name := range fieldNames(old, changed) {
-				escaped := strings.NewReplacer("~", "~0", "/", "~1").Replace(name) // as JSON Pointer requires (RFC 6901)
-				d.compare(path+"/"+escaped, field(old, name), field(changed, name))
+				d.compare(path.AppendToken(name), field(old, name), field(changed, name))
 			}
 			return
 		}
 	case []any:
 		if changed, ok := after.([]any); ok {
 			for i := range max(len(old), len(changed)) {
-				d.compare(fmt.Sprintf("%s/%d", path, i), element(old, i), element(changed, i))
+				d.compare(path.AppendToken(strconv.Itoa(i)), element(old, i), element(changed, i))
 			}
 			return
 		}
 	}
 	if !reflect.DeepEqual(before, after) {
-		d.Differences = append(d.Differences, PayloadDifference{Path: path, Old: encoded(before), New: encoded(after)})
+		d.Differences = append(d.Differences, PayloadDifference{Path: string(path), Old: encoded(before), New: encoded(after)})
 	}
 }
 

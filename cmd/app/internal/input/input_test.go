@@ -140,7 +140,7 @@ func TestHalfCharactersAreFound(t *testing.T) {
 	for _, text := range []string{`"\ud800"`, `"\udfff"`, `"\ud83d\ud83d\ude00"`, `"\ude00\ud83d"`, `"a\\\ud800"`, `"\uD800x"`} {
 		require.True(t, input.LoneSurrogate([]byte(text)), text)
 	}
-	for _, text := range []string{`""`, `"\u0041"`, `"\ud83d\ude00"`, `"\\ud800"`, `"\n\\\\ud800"`, "\"😀\"", `"\u00"`} {
+	for _, text := range []string{`""`, `"\u0041"`, `"\ud83d\ude00"`, `"\\ud800"`, `"\n\\\\ud800"`, "\"😀\"", "\"\xff\"", `{"a": 1, "a": 2}`} {
 		require.False(t, input.LoneSurrogate([]byte(text)), text)
 	}
 }

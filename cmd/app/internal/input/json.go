@@ -3,11 +3,10 @@ package input
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/millrace-go/millrace/internal/format/usertext"
@@ -108,35 +107,8 @@ func Describe(value json.RawMessage) string {
 	return string(value)
 }
 
-// LoneSurrogate says whether JSON text escapes half a character, as in "\ud800". encoding/json would put U+FFFD in its
-// place, and two different texts could become one.
-func LoneSurrogate(text []byte) bool {
-	for i := 0; i < len(text); i++ {
-		if text[i] != '\\' {
-			continue
-		}
-		r, escaped := escape(text[i:])
-		switch {
-		case !escaped:
-			i++ // the escaped character cannot start another escape
-		case !utf16.IsSurrogate(r):
-			i += 5
-		default:
-			low, escaped := escape(text[min(i+6, len(text)):])
-			if !escaped || utf16.DecodeRune(r, low) == '\uFFFD' {
-				return true
-			}
-			i += 11
-		}
-	}
-	return false
-}
-
-// escape decodes the \uXXXX sequence at the start of text, if there is one.
-func escape(text []byte) (rune, bool) {
-	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
-		return 0, false
-	}
-	unit, err := strconv.ParseUint(string(text[2:6]), 16, 16)
-	return rune(unit), err == nil
+// LoneSurrogate says whether a value that json.Valid accepts escapes half a character, as in "\ud800". encoding/json would put U+FFFD
+// in its place, and two different texts could become one.
+func LoneSurrogate(value []byte) bool {
+	return !jsontext.Value(bytes.ToValidUTF8(value, []byte("?"))).IsValid(jsontext.AllowDuplicateNames(true))
 }

@@ -2,8 +2,10 @@ package publish
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,8 +48,8 @@ func eventDigest(msg *message.Message) digest {
 		}
 		content = appendToken(appendToken(content, 's', []byte(key)), 's', []byte(value))
 	}
-	if json.Valid(msg.Payload) {
-		content, _ = appendValue(content, msg.Payload)
+	if form, ok := canonical(msg.Payload); ok {
+		content = append(content, form...)
 	} else if msg.Payload != nil {
 		content = appendToken(content, 'b', msg.Payload)
 	}
@@ -56,75 +58,90 @@ func eventDigest(msg *message.Message) digest {
 
 // samePayload compares JSON by its content, and other payloads by their bytes.
 func samePayload(stored, given []byte) bool {
-	if !json.Valid(given) || !json.Valid(stored) {
+	a, storedIsJSON := canonical(stored)
+	b, givenIsJSON := canonical(given)
+	if !storedIsJSON || !givenIsJSON {
 		return (stored == nil) == (given == nil) && bytes.Equal(stored, given)
 	}
-	a, _ := appendValue(nil, stored)
-	b, _ := appendValue(nil, given)
 	return bytes.Equal(a, b)
 }
 
-// between are the characters between the tokens of valid JSON.
-const between = " \t\r\n,:"
+// canonical returns a form of JSON that derived ids depend on, so it never changes. Decoding into Go's types would round large numbers
+// and drop repeated keys, and so make different payloads equal.
+func canonical(text []byte) (form []byte, isJSON bool) {
+	if !json.Valid(text) {
+		return nil, false
+	}
+	form, err := appendValue(nil, jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)))
+	return form, err == nil
+}
 
-// appendValue appends the canonical form of the first value in valid JSON, and returns the text after that value. Decoding into
-// Go's types would round large numbers and drop repeated keys, and so make different payloads equal.
-func appendValue(form, text []byte) (_, rest []byte) {
-	text = bytes.TrimLeft(text, between)
-	switch text[0] {
+func appendValue(form []byte, d *jsontext.Decoder) ([]byte, error) {
+	switch d.PeekKind() {
 	case '{':
-		return appendObject(form, text)
+		return appendObject(form, d)
 	case '[':
-		form = append(form, '[')
-		for text = bytes.TrimLeft(text[1:], between); text[0] != ']'; text = bytes.TrimLeft(text, between) {
-			form, text = appendValue(form, text)
-		}
-		return append(form, ']'), text[1:]
-	case '"':
-		return appendString(form, text)
+		return appendArray(form, d)
 	}
-	end := bytes.IndexAny(text, between+"]}")
-	if end < 0 {
-		end = len(text)
+	value, err := d.ReadValue()
+	switch {
+	case err != nil:
+		return nil, err
+	case value.Kind() == '"':
+		return appendString(form, value), nil
 	}
-	return appendToken(form, 'v', []byte(literal(string(text[:end])))), text[end:]
+	return appendToken(form, 'v', []byte(literal(string(value)))), nil
 }
 
 // appendObject appends a hash of the sorted members, so that deep objects are not copied once for each level.
-func appendObject(form, text []byte) (_, rest []byte) {
+func appendObject(form []byte, d *jsontext.Decoder) ([]byte, error) {
 	type member struct{ key, value []byte }
 	var members []member
-	for text = bytes.TrimLeft(text[1:], between); text[0] != '}'; text = bytes.TrimLeft(text, between) {
-		var m member
-		m.key, text = appendString(nil, text)
-		m.value, text = appendValue(nil, text)
-		members = append(members, m)
-	}
+	err := eachInside(d, func() error {
+		key, keyErr := appendValue(nil, d)
+		value, err := appendValue(nil, d)
+		members = append(members, member{key, value})
+		return cmp.Or(keyErr, err)
+	})
 	slices.SortStableFunc(members, func(a, b member) int { return bytes.Compare(a.key, b.key) })
 	hash := sha256.New()
 	for _, m := range members {
 		hash.Write(m.key)
 		hash.Write(m.value)
 	}
-	return hash.Sum(append(form, '{')), text[1:]
+	return hash.Sum(append(form, '{')), err
 }
 
-func appendString(form, text []byte) (_, rest []byte) {
-	end, escaped := 1, false
-	for ; text[end] != '"'; end++ {
-		if text[end] == '\\' {
-			end, escaped = end+1, true
-		}
+func appendArray(form []byte, d *jsontext.Decoder) ([]byte, error) {
+	form = append(form, '[')
+	err := eachInside(d, func() (err error) {
+		form, err = appendValue(form, d)
+		return err
+	})
+	return append(form, ']'), err
+}
+
+// eachInside reads the brackets of an object or array, and calls read until nothing is left between them.
+func eachInside(d *jsontext.Decoder, read func() error) error {
+	_, err := d.ReadToken()
+	for err == nil && d.PeekKind() != '}' && d.PeekKind() != ']' {
+		err = read()
 	}
-	quoted, rest := text[:end+1], text[end+1:]
-	if !escaped {
-		return appendToken(form, 's', text[1:end]), rest
+	if err == nil {
+		_, err = d.ReadToken()
+	}
+	return err
+}
+
+func appendString(form, quoted []byte) []byte {
+	if !bytes.ContainsRune(quoted, '\\') {
+		return appendToken(form, 's', quoted[1:len(quoted)-1])
 	}
 	var decoded string
 	if input.LoneSurrogate(quoted) || json.Unmarshal(quoted, &decoded) != nil {
-		return appendToken(form, 'v', quoted), rest
+		return appendToken(form, 'v', quoted)
 	}
-	return appendToken(form, 's', []byte(decoded)), rest
+	return appendToken(form, 's', []byte(decoded))
 }
 
 // literal spells a number as digits and an exponent, so that 150, 150.0 and 1.5e2 are equal. Other literals stay as they are.
