@@ -75,6 +75,16 @@ func TestTheRelaysLimitIsComparedWithTheTopics(t *testing.T) {
 }
 
 // The embedded broker does not know the setting.
+func TestATopicThatKafkaCannotCreateGetsOtherAdvice(t *testing.T) {
+	t.Parallel()
+	_, p := cluster(t, kfake.SeedTopics(1, "orders_dlq"))
+	p.config.Topics = []string{"orders.dlq", "orders_dlq", "payments.dlq"}
+	checks := p.examine()
+	require.Regexp(t, "cannot create it beside orders_dlq.*DeadLetterTopic", checks["topic.exists:orders.dlq"].Detail)
+	require.Equal(t, doctor.OK, checks["topic.exists:orders_dlq"].Status)
+	require.Contains(t, checks["topic.exists:payments.dlq"].Detail, "so its events wait: create it")
+}
+
 func TestTopicsThatMakeThemselvesAreWarnedOf(t *testing.T) {
 	t.Parallel()
 	const name = "broker.auto_create_topics"

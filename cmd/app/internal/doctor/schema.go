@@ -6,6 +6,8 @@ import (
 	_ "embed"
 	"strings"
 
+	"github.com/lib/pq"
+
 	"github.com/millrace-go/millrace/internal/database/indexes"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/migrations"
@@ -18,7 +20,7 @@ var shardsSQL string
 const newestSQL = `select coalesce(max(version_id) filter (where is_applied), 0) from {{schema}}.schema_version`
 
 var schema = subject{
-	names: []string{"schema.version", "schema.shards", "schema.rows", "schema.indexes"},
+	names: []string{"schema.version", "schema.shards", "schema.rows", "schema.indexes", "schema.triggers"},
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
 		version, err := e.schemaVersion(ctx)
@@ -29,7 +31,7 @@ var schema = subject{
 		if err != nil {
 			shards = skipped("schema.shards", "%s", e.reason(ctx, err))
 		}
-		return []Check{version, shards, e.ownRows(ctx), e.validIndexes(ctx)}, nil
+		return []Check{version, shards, e.ownRows(ctx), e.validIndexes(ctx), e.enabledTriggers(ctx)}, nil
 	},
 }
 
@@ -91,6 +93,23 @@ func (e *examination) validIndexes(ctx context.Context) Check {
 		return warning(name, "%s", strings.Join(problems, "; "))
 	}
 	return ok(name, "no index is invalid")
+}
+
+//go:embed sql/triggers.sql
+var triggersSQL string
+
+// enabledTriggers finds the triggers that a restore or a fixture loader has left disabled or weakened.
+func (e *examination) enabledTriggers(ctx context.Context) Check {
+	const name = "schema.triggers"
+	remedies, err := postgres.Collect(ctx, e.DB, func(remedy *string) []any { return []any{remedy} },
+		triggersSQL, e.config.Schema, pq.Array(e.objects.Functions))
+	switch {
+	case err != nil:
+		return skipped(name, "%s", e.reason(ctx, err))
+	case len(remedies) > 0:
+		return warning(name, "some rules do not apply to each write, as after a restore with --disable-triggers. Run: %s", strings.Join(remedies, "; "))
+	}
+	return ok(name, "no trigger that keeps a rule is disabled")
 }
 
 // shardCount compares the three places that know how many shards there are: rows, their constraint, and the expression that

@@ -71,6 +71,14 @@ func TestEachTroubleIsToldByItsOwnCheck(t *testing.T) {
 			func(p *patient) { p.execute("truncate millrace.retention_control") },
 			only("schema.rows", doctor.Failed), "retention_control",
 		},
+		"restore has weakened a trigger": {
+			func(p *patient) { p.execute("alter table millrace.outbox enable trigger all") },
+			only("schema.triggers", doctor.Warning), "Run: alter table millrace.outbox enable always trigger check_event",
+		},
+		"trigger is disabled": {
+			func(p *patient) { p.execute("alter table millrace.inbox disable trigger note_purged") },
+			only("schema.triggers", doctor.Warning), "Run: alter table millrace.inbox enable trigger note_purged",
+		},
 		"version table was emptied": {
 			func(p *patient) { p.execute("truncate millrace.schema_version") },
 			only("schema.version", doctor.Failed), "put them back",
