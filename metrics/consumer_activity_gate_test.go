@@ -4,6 +4,7 @@ package metrics_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"sync/atomic"
 	"testing"
@@ -56,4 +57,30 @@ func TestAnOpenBreakerIsShownUntilACallSucceeds(t *testing.T) {
 		up.Store(true)
 	}
 	require.Equal(t, "00:00:00.01", testkit.Scan[string](t, db, "select last_gap::text from millrace.inbox_rate"), "the console reads this")
+}
+
+func TestAConsumersCountersBeginAtZero(t *testing.T) {
+	t.Parallel()
+	source := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	config := router.Config{ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return source, nil }}
+	r, err := router.New(testkit.Migrated(t), config, nil)
+	require.NoError(t, err)
+	placed := handlers.Event[int]{Topic: "orders", Type: "placed"}
+	require.NoError(t, r.Consume("billing", handlers.ConsumerConfig{}, placed.On(func(context.Context, *sql.Tx, int) error { return nil })))
+	collector, registry := metrics.NewConsumerCollector(), prometheus.NewPedanticRegistry()
+	registry.MustRegister(collector)
+	require.NoError(t, r.Observe(collector))
+	ended := make(chan error, 1)
+	go func() { ended <- r.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, <-ended) })
+	<-r.Running()
+
+	require.Subset(t, (&shown{t, registry}).values(), map[string]float64{
+		"consumer_applied_total{consumer=billing}":                                0,
+		"consumer_duplicates_total{consumer=billing}":                             0,
+		"consumer_payload_mismatches_total{consumer=billing}":                     0,
+		"consumer_retries_total{consumer=billing,error_class=transient}":          0,
+		"consumer_ended_total{consumer=billing,error_class=timeout,state=parked}": 0,
+		"consumer_ended_total{consumer=billing,error_class=permanent,state=dead}": 0,
+	})
 }

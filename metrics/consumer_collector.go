@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/activity"
+	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 // ConsumerCollector exports what consumers did. Pass its methods as the hooks of a pipeline:
@@ -28,7 +29,7 @@ import (
 // The first 30 error classes get their own label value. Further classes, and those longer than 50 bytes, count as "other".
 //
 // Pipeline.Endpoints and router.Router.Observe set all hooks. Only then does the collector also export the pool, overdue
-// handlers and circuit breakers.
+// handlers and circuit breakers. It then knows the consumers too, so their counters begin at 0.
 type ConsumerCollector struct {
 	monitorSlot //nolint:unused // it makes the collector an activity.Holder
 
@@ -53,6 +54,9 @@ const (
 
 // endings are the dispositions by which an event ends without effect.
 var endings = []string{inbox.StateParked, inbox.StateBlocked, inbox.StateDead}
+
+// retriedClasses are Millrace's own classes of an error that gets another attempt or round.
+var retriedClasses = []string{inbox.ClassTransient, inbox.ClassTimeout, inbox.ClassPanic, inbox.ClassInfrastructure, inbox.ClassRetryAfter}
 
 // NewConsumerCollector makes a collector for all consumers of a process.
 func NewConsumerCollector() *ConsumerCollector {
@@ -168,7 +172,13 @@ func (c *ConsumerCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *ConsumerCollector) Collect(out chan<- prometheus.Metric) {
-	c.activity.collect(activity.Monitors(c), out)
+	monitors := activity.Monitors(c)
+	for _, m := range monitors {
+		for consumer := range m.Consumers() {
+			c.beginCounters(consumer)
+		}
+	}
+	c.activity.collect(monitors, out)
 	c.effect.Collect(out)
 	c.applied.Collect(out)
 	c.duplicates.Collect(out)
@@ -176,4 +186,21 @@ func (c *ConsumerCollector) Collect(out chan<- prometheus.Metric) {
 	c.retries.Collect(out)
 	c.ended.Collect(out)
 	c.crashed.Collect(out)
+}
+
+// beginCounters creates a consumer's series at 0. Without such a sample, rate and increase miss the first count.
+func (c *ConsumerCollector) beginCounters(consumer string) {
+	c.effect.WithLabelValues(consumer)
+	c.applied.WithLabelValues(consumer)
+	c.duplicates.WithLabelValues(consumer)
+	c.mismatches.WithLabelValues(consumer)
+	c.ended.WithLabelValues(consumer, inbox.StateBlocked, "")
+	for _, class := range retriedClasses {
+		c.retries.WithLabelValues(consumer, class)
+		c.ended.WithLabelValues(consumer, inbox.StateParked, class)
+		c.ended.WithLabelValues(consumer, inbox.StateDead, class)
+	}
+	for _, class := range []string{inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassCrash, delivery.ClassSetAside} {
+		c.ended.WithLabelValues(consumer, inbox.StateDead, class)
+	}
 }
