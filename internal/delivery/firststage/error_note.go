@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
-var errRouterNacked = errors.New("the router has nacked the message, and its log has the handler's error")
+var errRouterNacked = errors.New("the router has nacked the message, and the handler's error is unknown")
 
 type errorNoteKey struct{}
 

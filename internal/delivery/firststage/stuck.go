@@ -47,7 +47,7 @@ type run struct {
 	began     time.Time // when the router got the event; zero once it has answered
 	idleSince time.Time // when the latest delivery ended; zero during a delivery
 	firstNack time.Time // zero until the router has nacked the event
-	lastError string    // "" if only the router's log has the error
+	lastError string    // "" if the handler's error is unknown
 	logged    bool      // the log says that the handler has run for longRun
 	setAside  bool      // an operator has asked to make the event a dead letter
 }
