@@ -28,7 +28,7 @@ const (
 // the defaults 4, and at most 20 if its partition moves through five replicas. Only the rounds of [Park] are counted across processes.
 //
 // The kind of error decides what happens:
-//   - A transient error is retried up to MaxRetries times, and then returned as a *RetryError.
+//   - A transient error is retried up to MaxRetries times, and then returned as a *RetryError. A round of [Park] can have fewer attempts.
 //   - A permanent error is returned at once as a *RetryError.
 //   - An error of event.RetryAfter is returned at once too, if a DeadLetter with DB stands before Retry. Otherwise it is transient.
 //   - An infrastructure error has a separate budget of MaxRetries. It is then returned unchanged, so the message is delivered

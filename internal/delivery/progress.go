@@ -16,6 +16,7 @@ type progress struct {
 	failures    int            // the attempts that have failed and count
 	parkable    bool           // a Settler can park the event
 	parkLimited bool           // that Settler's Park has For or MaxRounds
+	roundSize   roundSize      // that Settler's choice for this round
 	admittedFor string         // the consumer for which a Settler with a database has admitted the delivery
 	trace       *recording     // nil unless a Tracer records the delivery
 	unlogged    *unloggedPanic // keeps an attempt's panic until its stack is logged; nil without a Settler

@@ -62,3 +62,20 @@ func TestAWaveGrowsUnlessManyOfItsRoundsFail(t *testing.T) {
 	require.Equal(t, 1, wave.Succeeded("down", now))
 	require.Equal(t, 2, wave.Succeeded("down", now.Add(time.Minute)), "a later fault has just ended")
 }
+
+func TestARecoveryCountsForItsErrorUntilManyOthersFollow(t *testing.T) {
+	var recoveries scout.Recoveries
+	now := time.Now()
+	before := now.Add(-time.Minute)
+	recoveries.Note("down", now)
+	for range 100 {
+		recoveries.Note("timeout", now)
+	}
+	require.True(t, recoveries.Since("down", before))
+	require.False(t, recoveries.Since("down", now))
+	require.False(t, recoveries.Since("unknown customer", before))
+	for n := range 100 {
+		recoveries.Note(fmt.Sprint(n), now)
+	}
+	require.False(t, recoveries.Since("down", before))
+}
