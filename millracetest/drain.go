@@ -4,10 +4,12 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -27,6 +29,8 @@ var (
 )
 
 const setClockSQL = "select setval('millracetest.ahead', $1::bigint)"
+
+var errFailedInHandler = errors.New("the test has failed inside a handler, for example in a mock, so the kit does not wait for the remaining work")
 
 // never is the time until the next work if no event waits.
 const never = time.Duration(math.MaxInt64)
@@ -88,7 +92,7 @@ func (k *Kit) put(topic string, messages []*message.Message) {
 }
 
 // Drain relays and handles events until nothing is due and no handler or hook runs. That includes the events that handlers write.
-// Retries take no time. Scheduled and parked events wait for their time: see Advance.
+// Retries take no time. Scheduled and parked events wait for their time: see Advance. If a handler fails the test, Drain ends it.
 func (k *Kit) Drain() {
 	k.t.Helper()
 	k.check("Drain", k.run(0))
@@ -112,14 +116,39 @@ func (k *Kit) run(d time.Duration) error {
 	ctx, cancel := k.bounded()
 	defer cancel()
 	k.nacked.Store(nil)
+	ctx, stop := k.untilFailed(ctx)
+	defer stop()
 	err := k.advance(ctx, d)
-	if err == nil || ctx.Err() == nil {
+	switch {
+	case err == nil || ctx.Err() == nil:
 		return err
+	case errors.Is(context.Cause(ctx), errFailedInHandler):
+		return errFailedInHandler
 	}
 	if nacked := k.nacked.Load(); nacked != nil {
 		err = *nacked
 	}
 	return fmt.Errorf("work is left after Config.Timeout of %s; look for a handler that blocks, always fails or feeds itself: %w", k.config.Timeout, err)
+}
+
+// untilFailed returns a context that ends soon after the test fails. A mock's Fatalf ends the handler's goroutine, and on the test's own
+// router nothing may answer that message then. If the test has failed already, a further failure does not show.
+func (k *Kit) untilFailed(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	if !k.t.Failed() {
+		watching.Go(func() {
+			for backoff.Sleep(ctx, 250*time.Millisecond) == nil {
+				if k.t.Failed() {
+					cancel(errFailedInHandler)
+				}
+			}
+		})
+	}
+	return ctx, func() {
+		cancel(nil)
+		watching.Wait()
+	}
 }
 
 func (k *Kit) advance(ctx context.Context, left time.Duration) error {

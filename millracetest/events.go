@@ -2,20 +2,29 @@ package millracetest
 
 import (
 	"cmp"
+	_ "embed"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inboxops"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/outbox"
 )
 
+//go:embed sql/open_writer.sql
+var openWriterSQL string
+
+var errOpenWriter = errors.New("the call has used a transaction that has published and is still open, but the kit sees only committed " +
+	"events. Commit inside the call: each kit has its own database, so a test needs no transaction to roll back")
+
 // Commits fails the test unless call returns nil and commits events of exactly these types, in this order. It returns the events,
 // so you can check their topics and payloads. An event of a cqrs bus has its name as its type, and any other message without a
-// type has "".
+// type has "". The test also fails if call leaves events in an open transaction, such as one that wraps the test.
 func (k *Kit) Commits(call func() error, types ...string) []outbox.Record {
 	k.t.Helper()
 	records, err := k.during(call)
@@ -26,7 +35,8 @@ func (k *Kit) Commits(call func() error, types ...string) []outbox.Record {
 	return records
 }
 
-// RollsBack fails the test unless call returns an error and commits no event. It returns that error.
+// RollsBack fails the test unless call returns an error and commits no event. It returns that error. The rule of Commits for
+// open transactions applies too.
 func (k *Kit) RollsBack(call func() error) error {
 	k.t.Helper()
 	records, err := k.during(call)
@@ -42,12 +52,39 @@ func (k *Kit) RollsBack(call func() error) error {
 // during returns the events that were committed while call ran, and the error of call.
 func (k *Kit) during(call func() error) ([]outbox.Record, error) {
 	k.t.Helper()
-	before := k.positions()
+	before, began := k.positions(), k.serverTime()
 	err := call()
+	k.check("read the outbox", k.awaitWriters(began))
 	return k.records(slices.DeleteFunc(k.positions(), func(position int64) bool {
 		_, old := slices.BinarySearch(before, position)
 		return old
 	})), err
+}
+
+func (k *Kit) serverTime() (now time.Time) {
+	k.t.Helper()
+	ctx, cancel := k.bounded()
+	defer cancel()
+	k.check("read the time", postgres.QueryRow(ctx, k.db, "select clock_timestamp()").Scan(&now))
+	return now
+}
+
+// awaitWriters returns errOpenWriter if events wait in a transaction that was used since the given time. It waits for about a second,
+// because a cancelled transaction rolls back in the background.
+func (k *Kit) awaitWriters(since time.Time) error {
+	const looks, gap = 20, 50 * time.Millisecond
+	ctx, cancel := k.bounded()
+	defer cancel()
+	for range looks {
+		var open bool
+		if err := postgres.QueryRow(ctx, k.db, k.statement(openWriterSQL), since).Scan(&open); err != nil || !open {
+			return err
+		}
+		if err := backoff.Sleep(ctx, gap); err != nil {
+			return err
+		}
+	}
+	return errOpenWriter
 }
 
 func typesOf(records []outbox.Record) []string {

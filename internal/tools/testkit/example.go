@@ -33,6 +33,9 @@ func (*Example) Logf(string, ...any) {}
 // Errorf says it on stderr.
 func (*Example) Errorf(f string, a ...any) { fmt.Fprintf(os.Stderr, f, a...) }
 
+// Failed is false, because an example ends with its failure.
+func (*Example) Failed() bool { return false }
+
 // FailNow panics, which fails the example.
 func (*Example) FailNow() { panic("example failed") }
 
