@@ -7,7 +7,17 @@ func Step(version int) (locks, statements string, err error) {
 		return "", "", err
 	}
 	up := m.scripts[version-1].up
-	return m.config.substitute(new(patience).lock(up)), m.config.substitute(up), nil
+	return m.config.substitute((&patience{longest: lockTimeout}).lock(up)), m.config.substitute(up), nil
+}
+
+// ExtendRights returns the SQL that would follow one more migration with these statements.
+func ExtendRights(statements string) (string, error) {
+	m, err := newMigrator(nil, Config{})
+	if err != nil {
+		return "", err
+	}
+	m.scripts = append(m.scripts, script{up: statements})
+	return m.config.substitute(m.extendRights(len(m.scripts)-1, len(m.scripts))), nil
 }
 
 var ErrServerVersion = errServerVersion

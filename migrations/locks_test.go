@@ -13,6 +13,9 @@ import (
 // Migrations up to this one were released without the rule against scans, and cannot change.
 const lastThatMayScan = 33
 
+// The same holds for the rule against blocking writers. Beside overlapping requests, such a migration never gets its lock.
+const lastThatMayBlockWriters = 60
+
 // hold returns an open transaction that has the lock of a write to the table.
 func hold(t *testing.T, db *sql.DB, table string) *sql.Tx {
 	t.Helper()
@@ -47,6 +50,10 @@ func TestMigrationsKeepTheRulesForLocks(t *testing.T) {
 			"migration %d takes its consumers' tables first, and no others", version)
 		if version > lastThatMayScan {
 			require.Equal(t, scanned, testkit.Scan[int](t, tx, scans), "migration %d scans inbox or outbox", version)
+		}
+		if version > lastThatMayBlockWriters {
+			require.Empty(t, testkit.Scan[string](t, tx, locked, existing, "^(outbox(_timer|_series|_copy)?|aggregate_version)$"),
+				"migration %d blocks the requests that publish", version)
 		}
 		require.NoError(t, tx.Commit())
 	}

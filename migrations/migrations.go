@@ -32,6 +32,11 @@ type Config struct {
 	// order of each key. See docs/guides/versions-and-order.md for the exceptions.
 	Shards int
 
+	// LockWait is the longest wait for a table that is in use, from 200 ms to an hour. The default is 200 ms. A table that
+	// overlapping transactions use is free only after a wait that is longer than one of them. While a migration waits, all other
+	// statements on that table wait too, so requests with a shorter deadline can fail. The consumers' tables get at least 5 s.
+	LockWait time.Duration
+
 	// Logger gets a message when a migration waits for a table, when Up puts rows back, when an index is invalid, when a
 	// migration leaves the objects with several owners, and when the database's encoding is not UTF8. It may be nil.
 	Logger watermill.LoggerAdapter
@@ -44,12 +49,16 @@ func (c Config) Validate() error {
 	if c.Shards < 1 || c.Shards > postgres.MaxShards {
 		errs = append(errs, fmt.Errorf("Shards %d is not between 1 and %d", c.Shards, postgres.MaxShards))
 	}
+	if c.LockWait < lockTimeout || c.LockWait > maxLockWait {
+		errs = append(errs, fmt.Errorf("LockWait %s is not between 200ms and 1h", c.LockWait))
+	}
 	return errors.Join(errs...)
 }
 
 func (c *Config) setDefaults() {
 	c.Schema = cmp.Or(c.Schema, postgres.DefaultSchema)
 	c.Shards = cmp.Or(c.Shards, defaultShards)
+	c.LockWait = cmp.Or(c.LockWait, lockTimeout)
 	if c.Logger == nil {
 		c.Logger = watermill.NopLogger{}
 	}
@@ -77,11 +86,13 @@ var (
 // Up creates the schema if needed and applies each pending migration in its own transaction. If tables were emptied, it puts back
 // the rows that Millrace needs. Any number of processes may call Up at once: one works, and the others wait.
 //
-// A migration waits at most 200 ms for a table that is in use, so that it does not block your writers. It then rolls back and tries
-// again, as long as ctx allows. It takes the consumers' tables before all others, and that wait grows to 5 s, so that running
-// handlers can end.
+// A migration waits 200 ms for a table that is in use, so that it does not block your writers. It then rolls back and tries again,
+// as long as ctx allows. The wait doubles up to Config.LockWait. It takes the consumers' tables before all others, and that wait
+// grows to at least 5 s, so that running handlers can end.
 //
 // If a superuser or a member of the tables' owner calls Up, the added objects belong to that owner, and get its default privileges.
+// Each role, and PUBLIC, gets the rights that its purposes need on them. Even if no migration is pending, Up gives PUBLIC and the
+// owner the rights that they lack on added objects, if the connected role owns those objects.
 //
 // Up fails before it creates anything if the schema has other objects with the names that it needs. It also fails if you have built
 // the index of a pending migration yourself, and that index is invalid. It can return ErrShardCount. It needs PostgreSQL 14 or newer.
@@ -99,7 +110,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 	}
 	migrated := false
 	for done := false; !done; {
-		err := m.step(ctx, func(tx *sql.Tx, p *patience) error {
+		err := m.step(ctx, "up", func(tx *sql.Tx, p *patience) error {
 			f, err := m.inspect(ctx, tx)
 			if err != nil {
 				return err
@@ -112,7 +123,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 				return err
 			}
 			if done = version >= int64(len(m.scripts)); done {
-				return m.restoreRows(ctx, tx, f)
+				return m.repair(ctx, tx, f, int(version))
 			}
 			if !migrated {
 				if err := m.execute(ctx, tx, m.requireFreeNames(int(version))); err != nil {
@@ -133,6 +144,18 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 	return err
 }
 
+// repair puts back the rows and rights that tables without a pending migration lack.
+func (m *migrator) repair(ctx context.Context, tx *sql.Tx, f found, version int) error {
+	if err := m.restoreRows(ctx, tx, f); err != nil || version > len(m.scripts) { // a newer release may have narrowed a right
+		return err
+	}
+	var mayRun bool // a role without the language cannot migrate either, but may call Up at each start
+	if err := tx.QueryRowContext(ctx, "select has_language_privilege('plpgsql', 'usage')").Scan(&mayRun); err != nil || !mayRun {
+		return err
+	}
+	return m.execute(ctx, tx, m.extendRights(version, version))
+}
+
 // Down undoes the newest applied migration and does nothing when none is applied. It drops the tables of that migration
 // WITH ALL EVENTS IN THEM, sent or not. The schema and its version table stay. It waits for tables as Up does.
 //
@@ -150,7 +173,7 @@ func down(ctx context.Context, db *sql.DB, config Config) error {
 	if err != nil {
 		return err
 	}
-	return m.step(ctx, func(tx *sql.Tx, p *patience) error {
+	return m.step(ctx, "down", func(tx *sql.Tx, p *patience) error {
 		f, err := m.inspect(ctx, tx)
 		if err != nil || !f.versions {
 			return err

@@ -61,9 +61,11 @@ func newMigrator(db *sql.DB, config Config) (*migrator, error) {
 }
 
 // step runs change in one transaction under the migration lock. While a table is in use, it rolls back and tries again.
-func (m *migrator) step(ctx context.Context, change func(*sql.Tx, *patience) error) error {
+// command is the subcommand of "millrace migrate" that makes such a change.
+func (m *migrator) step(ctx context.Context, command string, change func(*sql.Tx, *patience) error) error {
 	var logged time.Time
-	var p patience
+	p := patience{longest: m.config.LockWait}
+	remedy := fmt.Sprintf(lockWaitRemedy, command) + ". " + pauseRemedy
 	for {
 		refusal := postgres.Tx{}.Run(ctx, m.db, func(tx *sql.Tx) error {
 			if err := m.lock(ctx, tx); err != nil {
@@ -74,16 +76,16 @@ func (m *migrator) step(ctx context.Context, change func(*sql.Tx, *patience) err
 		if state := postgres.State(refusal); state != postgres.LockNotAvailable && state != postgres.Deadlock {
 			return refusal
 		}
-		holders, holding, err := m.holders(ctx, p.tables)
+		holders, holding, err := m.holders(ctx, p.awaited)
 		if err != nil {
 			return fmt.Errorf("%w; looking for the lock's holder: %w", refusal, err)
 		}
 		if time.Since(logged) > logEvery {
 			logged = time.Now()
-			m.config.Logger.Info("A table is in use; trying again until it is free", watermill.LogFields{"used_by": holders, "remedy": pauseRemedy})
+			m.config.Logger.Info("A table is in use; trying again until it is free", watermill.LogFields{"used_by": holders, "remedy": remedy})
 		}
 		if backoff.Sleep(ctx, p.failed(holding, time.Now())) != nil {
-			return fmt.Errorf("%w while waiting for tables that are used by %s", ctx.Err(), holders)
+			return fmt.Errorf("%w while waiting for tables that are used by %s. %s", ctx.Err(), holders, remedy)
 		}
 	}
 }
@@ -125,6 +127,9 @@ func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script, p *patience)
 	statements := []string{requireValidIndexes(s.up), note, p.lock(s.up), s.up, handOver, fmt.Sprintf(versionComment, s.version)}
 	if drop != "" {
 		statements = append(statements, s.putBack, drop)
+	}
+	if version := int(s.version); version > lastWithOwnGrants {
+		statements = append(statements, m.extendRights(version-1, version))
 	}
 	if err := m.execute(ctx, tx, statements...); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)

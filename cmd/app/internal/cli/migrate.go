@@ -42,13 +42,15 @@ type migrationReport struct {
 
 func newMigrateUp(a *app) *cobra.Command {
 	var shards command.Shards
+	var wait lockWait
 	var dryRun bool
 	cmd := &cobra.Command{
 		Use:   "up",
 		Short: "Apply the pending migrations",
 		Long: `Applies pending migrations. If tables were emptied, it puts back the rows that Millrace needs. Several processes may run
-it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. It waits up to
-5 seconds for running handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
+it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. If requests
+always overlap, their table is never free: then set --lock-wait. It waits up to 5 seconds for running handlers. If
+yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
 A new outbox has one shard, so each partition gets its events in the order of their Publish calls. An existing outbox
 keeps its shards.
@@ -57,19 +59,21 @@ To upgrade, run this command with the new binary. From 0.5.0 or older, repeat "m
 and programs one at a time.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
-			if err := shards.Check(); err != nil {
+			if err := errors.Join(shards.Check(), wait.check()); err != nil {
 				return err
 			}
-			return a.migrateUp(cmd, dryRun, shards)
+			return a.migrateUp(cmd, dryRun, shards, wait)
 		}),
 	}
 	shards.Define(cmd)
+	wait.define(cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show what is pending")
 	storeFlags(cmd)
 	return cmd
 }
 
 func newMigrateDown(a *app) *cobra.Command {
+	var wait lockWait
 	var dryRun, yes bool
 	cmd := &cobra.Command{
 		Use:   "down",
@@ -79,14 +83,18 @@ func newMigrateDown(a *app) *cobra.Command {
 			if !yes && !dryRun {
 				return command.Usage(errors.New("migrate down drops tables with all events in them, sent or not: add --yes to proceed, or --dry-run to see the state"))
 			}
+			if err := wait.check(); err != nil {
+				return err
+			}
 			return a.migrate(cmd, dryRun, func(ctx context.Context, db *sql.DB, c config.Config) error {
 				if dryRun {
 					return nil
 				}
-				return migrations.Down(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)})
+				return migrations.Down(ctx, db, migrations.Config{Schema: c.Schema, LockWait: time.Duration(wait), Logger: a.Logger(c.Log)})
 			})
 		}),
 	}
+	wait.define(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "drop the tables of the newest migration")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only show the state")
 	storeFlags(cmd)
@@ -108,6 +116,7 @@ func newMigrateStatus(a *app) *cobra.Command {
 
 func newMigrateSQL(a *app) *cobra.Command {
 	var shards command.Shards
+	var wait lockWait
 	var from int
 	cmd := &cobra.Command{
 		Use:   "sql",
@@ -119,14 +128,17 @@ transaction:
 
 With --from, it prints the migrations after that version, as a file that goose or golang-migrate runs as it is. That script
 does nothing if the database has all its migrations, and otherwise fails unless the database has the version. It waits up
-to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
+to 5 seconds for a table of the consumers, and up to --lock-wait for any other.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
+			if err := wait.check(); err != nil {
+				return err
+			}
 			c, _, err := a.Load(cmd)
 			if err != nil {
 				return err
 			}
-			tables := migrations.Config{Schema: c.Schema, Shards: int(shards)}
+			tables := migrations.Config{Schema: c.Schema, Shards: int(shards), LockWait: time.Duration(wait)}
 			script, err := migrations.SQL(tables)
 			if cmd.Flags().Changed("from") {
 				script, err = migrations.SQLFrom(tables, from)
@@ -139,14 +151,15 @@ to 5 seconds for a table of the consumers, and at most 200 ms for any other.`,
 		}),
 	}
 	shards.Define(cmd)
+	wait.define(cmd)
 	cmd.Flags().IntVar(&from, "from", 0, "the version that the database has; 0 is an empty database")
 	command.SettingsFlags(cmd)
 	cmd.Flags().String("schema", "", "schema of the tables (MILLRACE_SCHEMA), default millrace")
 	return cmd
 }
 
-// migrateUp prints only one line if nothing was pending. Up still runs then, because it checks the shards and puts back deleted rows.
-func (a *app) migrateUp(cmd *cobra.Command, dryRun bool, shards command.Shards) error {
+// migrateUp prints only one line if nothing was pending. Up still runs then, because it checks the shards and puts back rows and rights.
+func (a *app) migrateUp(cmd *cobra.Command, dryRun bool, shards command.Shards, wait lockWait) error {
 	a.Resume = resumeMigration
 	return a.WithDatabase(cmd, command.Need{Postgres: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
 		report, err := readMigrateReport(ctx, db, c.Schema, dryRun)
@@ -155,7 +168,7 @@ func (a *app) migrateUp(cmd *cobra.Command, dryRun bool, shards command.Shards) 
 		}
 		upToDate := report.Pending == 0
 		if !dryRun {
-			if err := shards.Up(ctx, db, migrations.Config{Schema: c.Schema, Logger: a.Logger(c.Log)}); err != nil {
+			if err := shards.Up(ctx, db, migrations.Config{Schema: c.Schema, LockWait: time.Duration(wait), Logger: a.Logger(c.Log)}); err != nil {
 				return err
 			}
 			if report, err = readMigrateReport(ctx, db, c.Schema, dryRun); err != nil {
@@ -235,7 +248,7 @@ Name all purposes of a role in one call:
 
   millrace migrate grants --writer shop --consumer shop --relay relay --operator ann --operator replays --apply
 
-Run it again after "millrace migrate up". To check a role, connect as that role and run "millrace doctor --for PURPOSE".
+Migrations extend these rights. To check a role, connect as that role and run "millrace doctor --for PURPOSE".
 
 --peer is a read-only role for another service. Alone with --apply, it also works before "migrate up".
 
