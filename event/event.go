@@ -1,6 +1,7 @@
 package event
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strconv"
@@ -46,7 +47,7 @@ type Event struct {
 type Attribute func(*message.Message)
 
 // New returns a message that is an event, with KindFact and schema version 1. It generates a UUIDv7, which is both the event_id and the
-// message UUID. You do not need New with a handlers.Event, whose Publish builds the message.
+// message UUID. In a handler, pass [FollowUp]. You do not need New with a handlers.Event, whose Publish builds the message.
 //
 // A nil payload is a tombstone, Kafka's mark for a deleted key. It stays distinct from an empty payload all the way to Kafka.
 func New(eventType string, payload []byte, attributes ...Attribute) *message.Message {
@@ -78,6 +79,19 @@ func WithID(id string) Attribute {
 	return func(msg *message.Message) {
 		msg.UUID = id
 		msg.Metadata[IDKey] = id
+	}
+}
+
+// FollowUp is for an event that a handler publishes on topic, or returns. It gives the message the handler's context ctx, and its final
+// id at once. So you can store that id before Publish, or put it into a payload.
+//
+// In the handler's transaction, this is the stable id that Publish would derive: the event has the same id if the handler runs again
+// after a restore. The id counts the earlier follow-ups with that topic and type, so create them in a fixed order, and only if you
+// publish them. With any other context, and in the handler of a slice, the generated id stays. Do not combine FollowUp with WithID.
+func FollowUp(ctx context.Context, topic string) Attribute {
+	return func(msg *message.Message) {
+		msg.SetContext(ctx)
+		followup.Reserve(topic, msg)
 	}
 }
 

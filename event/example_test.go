@@ -1,10 +1,13 @@
 package event_test
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -32,6 +35,17 @@ func ExampleNew() {
 	e, err := event.Parse(msg)
 	fmt.Println(e.ID, e.Type, e.AggregateID, e.AggregateVersion, e.PartitionKey, err)
 	// Output: payment-7 order.paid 4711 3 4711 <nil>
+}
+
+func ExampleFollowUp() {
+	handle := func(msg *message.Message) ([]*message.Message, error) {
+		invoiced := event.New("invoice.written", nil, event.FollowUp(msg.Context(), "invoices"))
+		invoiced.Payload = fmt.Appendf(nil, `{"reference":%q}`, invoiced.UUID) // the id is final
+		return []*message.Message{invoiced}, nil
+	}
+	returned, err := handle(event.New("order.paid", nil))
+	fmt.Println(bytes.Contains(returned[0].Payload, []byte(returned[0].Metadata[event.IDKey])), err)
+	// Output: true <nil>
 }
 
 func ExampleQueueInsert() {

@@ -106,7 +106,7 @@ func (e Event[T]) version() int { return cmp.Or(e.Version, 1) }
 // stop passing them, set the counters as outbox.Tables.NextVersion describes.
 //
 // In a handler, the event inherits cause, correlation id, tenant and trace from the handled event, unless attributes or TenantID set
-// them. It inherits the partition key only if it has no key and no aggregate of its own.
+// them. If the handler has a transaction, an event with neither key nor aggregate also inherits the partition key.
 func (e Event[T]) Publish(ctx context.Context, to *outbox.ContextPublisher, value T, attributes ...event.Attribute) error {
 	msg, err := e.message(ctx, value, attributes)
 	if err != nil {
@@ -151,8 +151,7 @@ func (e Event[T]) message(ctx context.Context, value T, attributes []event.Attri
 		set(msg)
 	}
 	if scope := nesting.HandlerOf(ctx); scope != nil && !scope.Ended() {
-		header.Link(msg, scope.Handler.Handled)
-		header.InheritTenant(msg, scope.Handler.Handled)
+		header.InheritKey(msg, scope.Handler.Key)
 	}
 	msg.SetContext(ctx)
 	return msg, nil

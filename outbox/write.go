@@ -22,6 +22,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/stored"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
@@ -70,7 +71,7 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 	if topic, messages, err = w.config.open(topic, messages); err != nil {
 		return err
 	}
-	if messages, err = followup.Unwritten(tx, w.config.Schema, followup.Complete(tx.SQL, topic, messages)); err != nil {
+	if messages, err = followup.Unwritten(tx, w.config.Schema, completed(tx, topic, messages)); err != nil {
 		return fmt.Errorf("outbox: publish: %w", err)
 	}
 	messages, steps := w.startSteps(topic, messages)
@@ -85,6 +86,11 @@ func (w *writer) publish(tx txcontext.Tx, topic string, messages []*message.Mess
 		}
 		return w.insert(ctx, tx, part)
 	})
+}
+
+// completed returns the messages to write in tx. A message is a follow-up if tx or its context is a handler's.
+func completed(tx txcontext.Tx, topic string, messages []*message.Message) []*message.Message {
+	return header.InheritFromContexts(followup.Complete(tx.SQL, topic, messages))
 }
 
 // insert writes all rows in one statement.
@@ -125,7 +131,7 @@ func (w *writer) publishNew(tx txcontext.Tx, topic string, messages []*message.M
 	if topic, messages, err = w.config.open(topic, messages); err != nil {
 		return nil, err
 	}
-	messages, steps := w.startSteps(topic, followup.Complete(tx.SQL, topic, messages))
+	messages, steps := w.startSteps(topic, completed(tx, topic, messages))
 	defer func() { endSteps(steps, conflicts, err) }()
 	if _, err := followup.Unwritten(tx, w.config.Schema, messages); err != nil { // it logs, and the caller still gets the conflicts
 		return nil, fmt.Errorf("outbox: publish: %w", err)

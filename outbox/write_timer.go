@@ -52,7 +52,7 @@ func (p *ContextPublisher) Schedule(topic, key string, at time.Time, msg *messag
 		}
 		msg.Metadata[event.AggregateVersionKey] = longestVersion // for the check of the size
 	}
-	messages, err := followup.Unwritten(table.Tx, table.Schema, followup.Complete(table.Tx.SQL, topic, []*message.Message{msg}))
+	messages, err := followup.Unwritten(table.Tx, table.Schema, completed(table.Tx, topic, []*message.Message{msg}))
 	if err != nil {
 		return fmt.Errorf("outbox: schedule: %w", err)
 	}

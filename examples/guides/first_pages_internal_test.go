@@ -127,13 +127,11 @@ func TestWhatAFollowUpInherits(t *testing.T) {
 
 	kit.Deliver("orders", event.New("order.paid", nil, event.WithID("cause"), event.PartitionKey("4711"), event.Tenant("shop")))
 
-	for topic, want := range map[string]struct{ key, cause string }{
-		"returned": {"4711", "cause"}, "invoices": {"4711", "cause"}, "publisher": {}, "outbox": {},
-	} {
+	for topic, key := range map[string]string{"returned": "4711", "invoices": "4711", "publisher": "", "outbox": ""} {
 		metadata := kit.Events(topic)[0].Message.Metadata
 		require.Equal(t, "shop", metadata[event.TenantKey], topic)
-		require.Equal(t, want.key, metadata[event.PartitionKeyKey], topic)
-		require.Equal(t, want.cause, metadata[event.CausationIDKey], topic)
+		require.Equal(t, key, metadata[event.PartitionKeyKey], topic)
+		require.Equal(t, "cause", metadata[event.CausationIDKey], topic)
 		require.Equal(t, topic != "outbox", isDerived(metadata[event.IDKey]), topic)
 	}
 }

@@ -35,7 +35,7 @@ const added = "event_id label millrace_uuid order_id partition_key"
 var onKafka = []difference{
 	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
-	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", added},
+	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "causation_id " + added},
 	{"Metadata", "the metadata of a returned message", only(downstream), "decorated label order_id", "decorated " + added},
 	{"Copies", "a record that was sent twice", inService, "twice, twice", "twice"},
 	{"Shutdown", "its context at a shutdown", only(handler), "is cancelled", "continues"},
@@ -55,7 +55,7 @@ var withTheTransaction = []difference{
 	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
 
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
-	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", added},
+	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "causation_id " + added},
 	{"Reserved metadata", "an aggregate_id alone", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "an aggregate_id alone", only(handler), "accepted", "an error that names aggregate_type"},
 	{"Reserved metadata", "the events of a handler that has ignored the result of Publish", only(downstream), "1", "0"},

@@ -54,9 +54,8 @@ func (r *returnedMessages) refusal() error {
 	return nil
 }
 
-// publish writes copies of the returned messages to the outbox, in the transaction that ctx carries. e and metadata are those of the
-// handled event.
-func (r *returnedMessages) publish(ctx context.Context, e inbox.Event, metadata message.Metadata, produced []*message.Message, follow *followUps) error {
+// publish writes copies of the returned messages to the outbox, in the transaction that ctx carries. e is the handled event.
+func (r *returnedMessages) publish(ctx context.Context, e inbox.Event, produced []*message.Message, follow *followUps) error {
 	if len(produced) == 0 {
 		return nil
 	}
@@ -84,7 +83,7 @@ func (r *returnedMessages) publish(ctx context.Context, e inbox.Event, metadata 
 		if msg == nil {
 			return event.Permanent(fmt.Errorf("middleware: message %d of those that the handler returned is nil", i+1))
 		}
-		copies[i] = linkedCopy(ctx, e, metadata, msg, i, follow.again)
+		copies[i] = follow.returnedCopy(ctx, msg, i)
 		copies[i].SetContext(ctx)
 		if copies[i].UUID != msg.UUID { // if Outbox is an outbox.WithEventIDs, it needs the UUID that the handler chose
 			copies[i].SetContext(followup.WithOwnUUID(ctx, msg.UUID))
@@ -122,25 +121,25 @@ func (r *returnedMessages) reportPublisher(ctx context.Context, e inbox.Event) {
 	})
 }
 
-// linkedCopy returns a copy of a returned message, with metadata that names the incoming event as its cause. If the message has no
+// returnedCopy returns a copy of a returned message, with the key of the incoming event unless it has its own. If the message has no
 // event_id, or still has that of the incoming event, the copy gets an id that is computed from its index among the returned messages.
-func linkedCopy(ctx context.Context, e inbox.Event, incoming message.Metadata, msg *message.Message, index int, again *secondEffect) *message.Message {
+func (f *followUps) returnedCopy(ctx context.Context, msg *message.Message, index int) *message.Message {
 	wait, delayed := txcontext.Delay(msg.Context()) // read it now, because the copy gets the transaction's context
 	msg = msg.Copy()
 	id := msg.Metadata[event.IDKey]
-	if id == "" || id == incoming[event.IDKey] {
+	if id == "" || header.IsHandled(id, f.cause) {
+		header.Split(msg, f.cause)
 		const returned = true
-		id = again.derive(ctx, route.TypeOf(msg), returned, index, e.Consumer, e.ID) // works with a nil again too
+		id = f.again.derive(ctx, route.TypeOf(msg), returned, index, f.consumer, f.cause.EventID) // works with a nil again too
 		msg.UUID = id
 		msg.Metadata[event.IDKey] = id
-		msg.Metadata[event.CausationIDKey] = e.ID
 		delete(msg.Metadata, event.UUIDKey)
 	}
-	header.DropCopiedDelay(msg, incoming) // a delay that was copied from the incoming event is not meant for the follow-up
+	header.DropCopiedDelay(msg, f.cause.Metadata) // a delay that was copied from the incoming event is not meant for the follow-up
 	hasDelayInMetadata := msg.Metadata[delay.DelayedForKey] != "" || msg.Metadata[delay.DelayedUntilKey] != ""
 	if delayed && !hasDelayInMetadata {
 		delay.Message(msg, wait)
 	}
-	header.Link(msg, inheritance(e, incoming))
+	header.InheritKey(msg, f.cause.Key)
 	return msg
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -31,10 +30,10 @@ func TestAFollowUpLosesOnlyADelayThatItHasCopied(t *testing.T) {
 }
 
 func TestABinaryCorrelationIDIsInheritedAsText(t *testing.T) {
-	handled := txcontext.Handled{Metadata: message.Metadata{event.CorrelationIDKey: "\xff"}}
+	handled := header.AsCause("a", "a", message.Metadata{event.CorrelationIDKey: "\xff"})
 	for had, want := range map[string]string{"": "base64:/w==", "\xff": "base64:/w==", "own": "own"} {
 		msg := &message.Message{Metadata: message.Metadata{event.CorrelationIDKey: had}}
-		header.Link(msg, handled)
+		header.Inherit(msg, &handled)
 		require.Equal(t, want, msg.Metadata[event.CorrelationIDKey])
 	}
 }

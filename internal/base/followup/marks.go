@@ -9,6 +9,8 @@ type Mark struct {
 	EventID string
 	// Generated means that the decorator has made the id, so a handler may derive another.
 	Generated bool
+	// KeepsBytes means that the publisher encodes the metadata that the outbox would refuse.
+	KeepsBytes bool
 }
 
 type markKey struct{}

@@ -78,8 +78,23 @@ func (c mixed) Value(name any) any {
 type noTransactionKey struct{}
 
 // WithNoTransaction returns the context for a handler whose consumer has NoTransaction.
-func WithNoTransaction(ctx context.Context) context.Context {
-	return context.WithValue(ctx, noTransactionKey{}, true)
+func WithNoTransaction(ctx context.Context, handled Cause) context.Context {
+	return &noTransaction{ctx, handled}
+}
+
+type noTransaction struct {
+	context.Context //nolint:containedctx // it is a context
+	handled         Cause
+}
+
+func (c *noTransaction) Value(name any) any {
+	switch name.(type) {
+	case noTransactionKey:
+		return true
+	case causeKey:
+		return &c.handled
+	}
+	return c.Context.Value(name)
 }
 
 // Missing returns err, which says that ctx carries no transaction. If NoTransaction is the reason, it adds that.

@@ -55,7 +55,8 @@ func (r *userRouter) run(d *delivery.Delivery, sent *message.Message, to link) e
 	limit := r.limit(ctx)
 	defer limit.Cancel() // as on Watermill's subscribers, the message's context ends with the ack or nack
 	note := &ErrorNote{topic: r.topic, acked: sent.Acked(), ended: d.Context().Done(), stopping: event.Stopping(d.Context()), stop: to.stop}
-	sent.SetContext(context.WithValue(txcontext.WithNoTransaction(limit.Context()), errorNoteKey{}, note))
+	cause := header.AsCause(d.Current().ID, sent.UUID, sent.Metadata)
+	sent.SetContext(context.WithValue(txcontext.WithNoTransaction(limit.Context(), cause), errorNoteKey{}, note))
 	d.Span().Enter() // from Enter to Leave, Health sees a running handler
 	answered := r.send(sent, to)
 	d.Span().Leave()

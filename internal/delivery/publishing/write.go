@@ -97,8 +97,8 @@ func (p *Publisher) write(topic string, all []*draft) error {
 // identify decides the draft's event_id. A valid id that the caller has chosen stays. An id that only came along with another event's
 // metadata is replaced, because each Publish is a new event.
 //
-// In a handler's transaction, the draft is a follow-up of the handled event. It then inherits metadata from that event, and its
-// random id is replaced by a derived one.
+// With a handler's context or transaction, the draft is a follow-up, and inherits metadata from the handled event. In that transaction,
+// its random id is also replaced by a derived one.
 func (p *Publisher) identify(topic string, d *draft) {
 	ctx, msg := d.Context(), d.Message
 	mark, _ := followup.MarkOf(ctx, d.id())
@@ -120,12 +120,15 @@ func (p *Publisher) identify(topic string, d *draft) {
 			p.replaceID(topic, d, err)
 		}
 	}
-	tx, before := txcontext.From(ctx).SQL, d.id()
-	if tx == nil { // a handler's transaction is always a *sql.Tx, so this draft is no follow-up
+	tx, cause, before := txcontext.From(ctx).SQL, txcontext.CauseOf(ctx), d.id()
+	if tx == nil && cause == nil { // a handler's transaction is always a *sql.Tx, so this draft is no follow-up
 		return
 	}
-	// The mark tells Complete whether it may replace the id by a derived one. Outside a handler, Complete changes nothing.
-	msg.SetContext(followup.WithMark(ctx, followup.Mark{EventID: before, Generated: d.origin == random}))
+	// The mark tells Complete whether it may replace the id by a derived one. Outside a handler's transaction, Complete changes nothing.
+	msg.SetContext(followup.WithMark(ctx, followup.Mark{EventID: before, Generated: d.origin == random, KeepsBytes: true}))
+	if cause != nil {
+		header.Inherit(msg, cause)
+	}
 	d.Message = followup.Complete(tx, topic, []*message.Message{msg})[0]
 	d.SetContext(ctx)
 	if d.origin == random && d.id() != before {
