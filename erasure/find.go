@@ -6,6 +6,7 @@ import (
 	_ "embed"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/lib/pq"
@@ -58,7 +59,8 @@ type sighting struct {
 // findEverywhere searches the tables and the archives until neither has another copy. The archives come second, so an event that a
 // cleaner moves meanwhile is seen in one of them.
 func (e *erasing) findEverywhere(ctx context.Context, tx *sql.Tx) (events, error) {
-	if err := tx.QueryRowContext(ctx, e.query(adoptedSQL)).Scan(&e.adopted); err != nil {
+	var adopted bool // the outbox may have copies that adopt wrote
+	if err := tx.QueryRowContext(ctx, e.query(adoptedSQL)).Scan(&adopted); err != nil {
 		return events{}, fmt.Errorf("find: %w", err)
 	}
 	dirs, err := postgres.Collect(ctx, tx, func(dir *string) []any { return []any{dir} }, e.query(archivesSQL))
@@ -68,9 +70,15 @@ func (e *erasing) findEverywhere(ctx context.Context, tx *sql.Tx) (events, error
 	if err := e.archives.add(slices.Concat(e.Archives, dirs)); err != nil {
 		return events{}, err
 	}
-	ids := e.EventIDs
-	for {
-		found, err := e.find(ctx, tx, ids)
+	ids, scans := e.EventIDs, 0
+	switch {
+	case adopted: // each event that is found may have such copies
+		scans = math.MaxInt
+	case e.AggregateID != "":
+		scans = 1
+	}
+	for ; ; scans-- {
+		found, err := e.find(ctx, tx, ids, scans)
 		if err != nil {
 			return events{}, err
 		}
@@ -84,14 +92,17 @@ func (e *erasing) findEverywhere(ctx context.Context, tx *sql.Tx) (events, error
 }
 
 // find adds the aggregate's events and all copies in the tables to ids. A copy can have copies itself.
-func (e *erasing) find(ctx context.Context, tx *sql.Tx, ids []string) ([]string, error) {
+//
+// Its first scans statements also read the whole outbox. No index leads to adopt's copies, or to an event that names its aggregate only
+// in its metadata, as one without a version of its own does.
+func (e *erasing) find(ctx context.Context, tx *sql.Tx, ids []string, scans int) ([]string, error) {
 	all := map[string]bool{}
-	for first := true; first || len(ids) > 0; first = false {
+	for first := true; first || len(ids) > 0; first, scans = false, scans-1 {
 		for _, id := range ids {
 			all[id] = true
 		}
 		more, err := postgres.Collect(ctx, tx, func(id *string) []any { return []any{id} },
-			e.query(findSQL), e.AggregateType, e.AggregateID, pq.Array(ids), e.adopted, postgres.Nullable(external.AggregateHash(e.AggregateType, e.AggregateID)))
+			e.query(findSQL), e.AggregateType, e.AggregateID, pq.Array(ids), scans > 0, postgres.Nullable(external.AggregateHash(e.AggregateType, e.AggregateID)))
 		if err != nil {
 			return nil, fmt.Errorf("find: %w", err)
 		}

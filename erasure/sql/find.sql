@@ -1,6 +1,6 @@
 -- Finds the events of an aggregate, and the direct copies of some events. No index leads from an event to its dead letters, so this
--- reads the dead-letter records, the poison copies and the inbox rows that have content. It reads no ordinary event of another aggregate.
--- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether adopt has written copies, which only a scan of the outbox finds,
+-- reads the dead-letter records, the poison copies and the inbox rows that have content.
+-- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether to scan the outbox too,
 -- $5 the hash of the aggregate or null.
 -- Rows: event_id. Indexes: outbox_aggregate_version_key, outbox_timer_aggregate_idx, outbox_pkey, inbox_dead_idx, inbox_key_idx,
 -- inbox_closed_idx, audit_event_id_idx, external_effect_aggregate_idx.
@@ -25,14 +25,13 @@ select event_id from {{schema}}.outbox
  where event_id like {{dead_letter_id}}
    and (metadata ->> 'original_event_id' in (select id from known)
         or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
-union -- poison copies, as in package header. Without a version, the aggregate would find only the copy, and hide that its original stays.
+union -- poison copies, as in package header.
 select event_id
   from (select 'dead' union all select id_prefix from {{schema}}.outbox_copy) p(prefix)
  cross join lateral (select event_id, metadata from {{schema}}.outbox where event_id > prefix and event_id < prefix || 'g' offset 0) o
  where metadata ->> 'millrace_copy_prefix' = left(event_id, {{id_prefix_length}})
    and (metadata ->> 'millrace_poisoned_id' in (select id from known)
-        or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text
-           and metadata ->> 'aggregate_version' ~ '^[1-9][0-9]*$')
+        or metadata ->> 'aggregate_id' = nullif($2::text, '') and metadata ->> 'aggregate_type' = $1::text)
 union -- what consumers have stored, also of other services' events and under derived ids, and its corrections
 select id from stored cross join lateral (values (event_id), (corrected_by)) v(id)
  where id is not null
@@ -51,7 +50,7 @@ select c.event_id
  cross join lateral (
        select event_id, metadata from {{schema}}.outbox c where c.aggregate_type = a.aggregate_type and c.aggregate_id = a.aggregate_id offset 0) c
  where c.metadata ->> 'corrects_event_id' in (select id from known)
-union -- adopt's copies have another id than their event, and may lack the aggregate's columns
+union -- an event without a version of its own lacks the aggregate's columns, and adopt's copies have another id than their event
 select id
   from (select event_id, metadata, case when metadata ->> 'adopted_row' = event_id then metadata ->> 'event_id' end as original
           from {{schema}}.outbox where $4::boolean offset 0) o
