@@ -208,8 +208,12 @@ func (Marshaler) message(record *kgo.Record) *message.Message {
 
 // unmarshal turns a panic into an error: a damaged record must not stop its partition.
 func unmarshal(unmarshaler wkafka.Unmarshaler, record *kgo.Record) (msg *message.Message, err error) {
+	// An Unmarshaler may decrypt in place. But the record may be decoded again, or go to the dead-letter topic.
 	consumed := consumerMessage(record)
-	consumed.Value = bytes.Clone(record.Value) // an Unmarshaler may decrypt in place, and the record may be decoded again
+	consumed.Key, consumed.Value = bytes.Clone(record.Key), bytes.Clone(record.Value)
+	for _, header := range consumed.Headers {
+		header.Value = bytes.Clone(header.Value)
+	}
 	if panicked := guard.Catch("unmarshaler", func() { msg, err = unmarshaler.Unmarshal(consumed) }); panicked != nil {
 		return nil, panicked
 	}

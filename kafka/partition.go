@@ -35,6 +35,7 @@ func (a assignment) Decode(ctx context.Context, content any) (*message.Message, 
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 		}
 	})
+	ctx = header.WithSource(ctx, sourceOf(a.subscription.config.Unmarshaler, record, d))
 	msg.SetContext(transport.WithDelivery(withOtherHeaders(ctx, record, msg, d), d))
 	return msg, d
 }

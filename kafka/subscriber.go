@@ -91,7 +91,7 @@ func NewSubscriber(config SubscriberConfig, logger watermill.LoggerAdapter) (*Su
 		return nil, errors.New("kafka: invalid SubscriberConfig: RefuseForeignOffsets: needs a ConsumerGroup, and an inbox.Store as OffsetStore")
 	}
 	s := &Subscriber{config: config, logger: logger, defaultInFlight: unset, parallelKeys: parallelKeys, closing: make(chan struct{}), live: map[*groupSubscription]struct{}{}}
-	s.hasKeyQueues, s.hasDecoder = transport.KeyQueuesIn(s), transport.DecodingBy(s.decodeAgain)
+	s.hasKeyQueues, s.hasDecoder = transport.KeyQueuesIn(s), transport.DecodingBy(s.decodeAgain, mayTransform(config.Unmarshaler))
 	return s, nil
 }
 

@@ -21,13 +21,14 @@ var errSlicesOfOne = errors.New("Middleware wraps one event in its transaction, 
 // source is one of Millrace's subscribers, which learns its transport.Consumer at Subscribe.
 type source struct {
 	message.Subscriber
-	router   *Router
-	consumer *consumer
-	topic    string
-	sliced   bool
-	workers  *transport.Workers
-	permit   *transport.TopicPermit
-	decoder  transport.Decoder
+	router     *Router
+	consumer   *consumer
+	topic      string
+	sliced     bool
+	workers    *transport.Workers
+	permit     *transport.TopicPermit
+	decoder    transport.Decoder
+	transforms bool
 }
 
 // sourcesOf returns the subscribers for the two Watermill handlers of a consumer's topic: that of the broker, and that of the events
@@ -36,15 +37,16 @@ func (r *Router) sourcesOf(
 	c *consumer, topic string, subscriber message.Subscriber, replays *inbox.Subscriber, workers *transport.Workers, permit *transport.TopicPermit,
 ) (arriving, waiting message.Subscriber) {
 	_, scripted := subscriber.(transport.Scripted)
-	decoder := r.identifying(c, transport.DecoderOf(subscriber))
+	decoder, transforms := transport.DecoderOf(subscriber)
+	decoder = r.identifying(c, decoder)
 	switch {
 	case scripted: // the test kit knows which middleware is its own
-		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil, nil}, source{replays, r, c, topic, false, nil, nil, nil}
+		return source{subscriber, r, c, topic, c.takesSlices(topic), nil, nil, nil, false}, source{replays, r, c, topic, false, nil, nil, nil, false}
 	case transport.HasKeyQueues(subscriber):
 		sliced := c.takesSlices(topic) && r.fillsSlices(c, topic)
-		return source{subscriber, r, c, topic, sliced, workers, permit, nil}, source{replays, r, c, topic, sliced, workers, permit, decoder}
+		return source{subscriber, r, c, topic, sliced, workers, permit, nil, false}, source{replays, r, c, topic, sliced, workers, permit, decoder, transforms}
 	}
-	return subscriber, source{replays, r, c, topic, false, nil, nil, decoder}
+	return subscriber, source{replays, r, c, topic, false, nil, nil, decoder, transforms}
 }
 
 // identifying makes decode give a replayed record the id that it would have got on its arrival. decode may be nil.
@@ -105,7 +107,7 @@ func (s source) Subscribe(ctx context.Context, topic string) (<-chan *message.Me
 	steps := s.router.steps(s.consumer, s.topic)
 	consumer := transport.Consumer{
 		Activity: steps.Activity, Timeout: steps.Timeout, Process: steps.Process, Workers: s.workers, UsersRouter: s.consumer.usersRouter,
-		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit, Decoder: s.decoder,
+		NoTransaction: s.consumer.noTransaction != nil, TopicPermit: s.permit, Decoder: s.decoder, Transforms: s.transforms,
 		Undecoded: s.router.undecoded.Of(s.consumer.name, s.topic),
 	}
 	if s.sliced {

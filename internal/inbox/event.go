@@ -33,6 +33,8 @@ type Event struct {
 
 	Payload []byte
 	Headers map[string]string
+	// Source is nil unless a user's Unmarshaler has made Payload and Headers.
+	Source *header.Source
 
 	// Attempts is how many times the consumer has tried the event so far. The default is 1.
 	Attempts int
@@ -135,7 +137,18 @@ func (e Event) StoredHeaders() ([]byte, error) {
 	if e.ascii {
 		plain = postgres.IsASCII
 	}
-	headers, err := encodeHeadersWith(e.Headers, plain, e.HandledAgain)
+	extras := map[string]any{}
+	if e.HandledAgain {
+		extras[againName] = "true"
+	}
+	if e.Source != nil && !e.Source.Lost {
+		source, err := encodeSource(e.Source, e.Payload, plain)
+		if err != nil {
+			return nil, fmt.Errorf("inbox: encode the record's headers: %w", err)
+		}
+		extras[sourceName] = source
+	}
+	headers, err := encodeHeadersWith(e.Headers, plain, extras)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: encode headers: %w", err)
 	}

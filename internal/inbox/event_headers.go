@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -31,17 +32,15 @@ type binaryValue struct {
 
 // EncodeHeaders returns JSON that PostgreSQL can store as jsonb. DecodeHeaders restores exactly the same bytes.
 func EncodeHeaders(headers map[string]string) ([]byte, error) {
-	return encodeHeadersWith(headers, postgres.IsText, false)
+	return encodeHeadersWith(headers, postgres.IsText, nil)
 }
 
-// encodeHeadersWith uses base64 for each name and value that the function plain refuses. With again, it adds the entry againName.
-func encodeHeadersWith(headers map[string]string, plain func(string) bool, again bool) ([]byte, error) {
+// encodeHeadersWith uses base64 for each name and value that the function plain refuses. It adds the extra entries as they are.
+func encodeHeadersWith(headers map[string]string, plain func(string) bool, extras map[string]any) ([]byte, error) {
 	object := make(map[string]any, len(headers))
-	if again {
-		object[againName] = "true"
-	}
+	maps.Copy(object, extras)
 	for name, value := range headers {
-		reserved := strings.HasPrefix(name, binaryNamePrefix) || name == againName // decoding would misread such a name
+		reserved := strings.HasPrefix(name, binaryNamePrefix) || name == againName || name == sourceName // decoding would misread such a name
 		if !plain(name) || reserved {
 			name = binaryNamePrefix + base64.StdEncoding.EncodeToString([]byte(name))
 		}
@@ -61,30 +60,40 @@ func DecodeHeaders(stored []byte) (map[string]string, error) {
 	return headers, err
 }
 
-// decodeStoredHeaders works like DecodeHeaders, and also reports whether the entry againName was present.
-func decodeStoredHeaders(stored []byte) (headers map[string]string, again bool, err error) {
+// extraEntries are the entries of the column that are no headers.
+type extraEntries struct {
+	again  bool            // againName is present
+	source json.RawMessage // the value of sourceName, or nil
+}
+
+// decodeStoredHeaders works like DecodeHeaders, and also returns the extra entries.
+func decodeStoredHeaders(stored []byte) (headers map[string]string, extras extraEntries, err error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(stored, &object); err != nil {
-		return nil, false, fmt.Errorf("decode headers: %w", err)
+		return nil, extraEntries{}, fmt.Errorf("decode headers: %w", err)
 	}
-	_, again = object[againName]
+	_, extras.again = object[againName]
 	delete(object, againName)
+	if entry, ok := object[sourceName]; ok && isSource(entry) {
+		extras.source = entry
+		delete(object, sourceName)
+	}
 	headers = make(map[string]string, len(object))
 	for name, raw := range object {
 		if encoded, ok := strings.CutPrefix(name, binaryNamePrefix); ok {
 			b, err := base64.StdEncoding.DecodeString(encoded)
 			if err != nil {
-				return nil, false, fmt.Errorf("decode header name: %w", err)
+				return nil, extraEntries{}, fmt.Errorf("decode header name: %w", err)
 			}
 			name = string(b)
 		}
 		value, err := decodeHeader(raw)
 		if err != nil {
-			return nil, false, fmt.Errorf("decode header %q: %w", name, err)
+			return nil, extraEntries{}, fmt.Errorf("decode header %q: %w", name, err)
 		}
 		headers[name] = value
 	}
-	return headers, again, nil
+	return headers, extras, nil
 }
 
 func decodeHeader(raw json.RawMessage) (string, error) {

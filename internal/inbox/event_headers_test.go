@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 )
@@ -76,4 +77,29 @@ func TestAHeaderThatIsNeitherTextNorBytesIsAnError(t *testing.T) {
 		_, err := inbox.DecodeHeaders([]byte(stored))
 		require.Error(t, err, stored)
 	}
+}
+
+func TestASourceKeepsEveryByteAndIsNoHeader(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		bytes := rapid.SampledFrom([][]byte{nil, {}, {0}, []byte("a")})
+		headers := rapid.MapOf(rapid.OneOf(anyBytes(), rapid.Just("millrace_source")), anyBytes())
+		e := inbox.Event{
+			Payload: bytes.Draw(t, "payload"), Headers: headers.Draw(t, "metadata"),
+			Source: &header.Source{Value: bytes.Draw(t, "value"), Headers: headers.Draw(t, "headers")},
+		}
+		stored, err := e.StoredHeaders()
+		require.NoError(t, err)
+		metadata, err := inbox.DecodeHeaders(stored)
+		require.NoError(t, err)
+		require.Equal(t, e.Headers, metadata)
+		source, err := inbox.DecodeSource(stored, e.Payload)
+		require.NoError(t, err)
+		require.Equal(t, e.Source, source)
+
+		var older struct { // 0.14.0 reads each entry that is not text in this way
+			Entry struct{ Base64 *[]byte } `json:"millrace_source"`
+		}
+		require.NoError(t, json.Unmarshal(stored, &older))
+		require.Equal(t, &[]byte{}, older.Entry.Base64)
+	})
 }

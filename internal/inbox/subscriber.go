@@ -65,7 +65,10 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	// Millrace's router passes the consumer's details in ctx. Under any other router, they are all zero.
 	consumer := transport.ConsumerOf(ctx, s)
-	set := &setup{store: s.store, config: s.config, logger: s.logger, topic: topic, process: consumer.Process, permit: consumer.TopicPermit}
+	set := &setup{
+		store: s.store, config: s.config, logger: s.logger, topic: topic,
+		process: consumer.Process, permit: consumer.TopicPermit, transforms: consumer.Transforms,
+	}
 	sub := newParkedSubscription(set, consumer, &s.outage)
 	s.running.Go(func() {
 		defer close(sub.messages())

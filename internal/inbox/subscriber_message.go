@@ -57,9 +57,18 @@ type claimed struct {
 // message builds the message for a row that the subscription s has claimed. Its context tells the consumer's core about the claim,
 // about the event's earlier failures, and where the event originally came from.
 func (r *claimedRow) message(s *setup) (claimed, error) {
-	metadata, again, err := decodeStoredHeaders(r.headers) // again: the event took effect before, and was refilled for another run
+	metadata, extras, err := decodeStoredHeaders(r.headers)
 	if err != nil {
 		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
+	}
+	again := extras.again                      // the event took effect before, and was refilled for another run
+	payload := Present(r.payload, r.tombstone) // nil only for a tombstone
+	source, err := extras.sourceFor(payload)
+	if err != nil {
+		return claimed{}, fmt.Errorf("event %q: %w", r.EventID, err)
+	}
+	if source == nil && s.transforms && !r.undecodable { // a refill, a correction or 0.14.0 has stored the event
+		source = &header.Source{Lost: true}
 	}
 	mark := &replayMark{Replayed: r.Replayed, claimLength: s.config.ClaimTime}
 	mark.renewed.Store(new(time.Now())) // the age of the claim counts from here
@@ -88,8 +97,7 @@ func (r *claimedRow) message(s *setup) (claimed, error) {
 		ctx = transport.WithDelivery(ctx, d)
 	}
 	uuid := header.UUID(metadata, r.EventID)
-	payload := Present(r.payload, r.tombstone) // nil only for a tombstone
-	msg := message.NewMessageWithContext(ctx, uuid, payload)
+	msg := message.NewMessageWithContext(header.WithSource(ctx, source), uuid, payload)
 	msg.Metadata = metadata
 	return claimed{id: r.EventID, claim: r.Claim, msg: msg, mark: mark}, nil
 }

@@ -16,9 +16,10 @@ type setup struct {
 	topic  string
 	life   lifetime
 
-	// Only Millrace's router provides these two. Otherwise they are nil.
-	process *roster.Process        // this process's entry among the consumer's live processes
-	permit  *transport.TopicPermit // may let only one of the topic's events run at a time, and only in the process that reads the topic
+	// Only Millrace's router provides these three.
+	process    *roster.Process        // this process's entry among the consumer's live processes
+	permit     *transport.TopicPermit // may let only one of the topic's events run at a time, and only in the process that reads the topic
+	transforms bool                   // the topic's subscriber has a user's Unmarshaler
 }
 
 // consumerPaused reports whether an operator has paused the consumer, as far as this process knows. It runs no query.

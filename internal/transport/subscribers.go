@@ -35,6 +35,8 @@ type Consumer struct {
 	NoTransaction bool
 	// Decoder lets the inbox's subscriber decode a record as the broker's subscriber does. It may be nil.
 	Decoder Decoder
+	// Transforms tells the inbox's subscriber that the broker's subscriber may have decrypted the stored events.
+	Transforms bool
 	// Undecoded is the same for both subscribers of a topic. It may be nil.
 	Undecoded Undecoded
 }

@@ -35,17 +35,21 @@ type Undecoded interface {
 type Decoder func(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error)
 
 // Decoding is embedded in a subscriber that has a Decoder.
-type Decoding struct{ decode Decoder }
+type Decoding struct {
+	decode     Decoder
+	transforms bool
+}
 
-// DecodingBy returns the value for a subscriber with that Decoder.
-func DecodingBy(decode Decoder) Decoding { return Decoding{decode} }
+// DecodingBy returns the value for a subscriber with that Decoder. transforms means that a message can have other bytes than its record.
+func DecodingBy(decode Decoder, transforms bool) Decoding { return Decoding{decode, transforms} }
 
-func (d Decoding) decoder() Decoder { return d.decode }
+func (d Decoding) decoding() Decoding { return d }
 
-// DecoderOf returns the subscriber's Decoder, or nil.
-func DecoderOf(subscriber message.Subscriber) Decoder {
-	if decoding, ok := subscriber.(interface{ decoder() Decoder }); ok {
-		return decoding.decoder()
+// DecoderOf returns the subscriber's Decoder, or nil. transforms is as in DecodingBy.
+func DecoderOf(subscriber message.Subscriber) (decode Decoder, transforms bool) {
+	if has, ok := subscriber.(interface{ decoding() Decoding }); ok {
+		d := has.decoding()
+		return d.decode, d.transforms
 	}
-	return nil
+	return nil, false
 }
