@@ -71,11 +71,17 @@ func (t *Tracer) StartStep(step event.Step, msg *message.Message) func(event.Ste
 
 // write starts the span whose context the event carries. An event that has a trace already stays in it. So a correction belongs
 // to the trace of the original, and links to the operator's request.
+//
+// A follow-up has only inherited the trace of its delivery. If its handler has begun another trace, the follow-up belongs to that one.
 func (t *Tracer) write(step event.Step, msg *message.Message) (span trace.Span) {
 	ctx := msg.Context()
 	current, own := trace.SpanContextFromContext(ctx), carried(msg)
 	var links []trace.Link
-	if own.IsValid() && own.TraceID() != current.TraceID() {
+	switch {
+	case !own.IsValid() || own.TraceID() == current.TraceID():
+	case current.IsValid() && ctx.Value(deliveredKey{}) == own.TraceID():
+		links = linkTo(own)
+	default:
 		ctx, links = trace.ContextWithRemoteSpanContext(ctx, own), linkTo(current)
 	}
 	if !unsampled(ctx) {
@@ -106,13 +112,20 @@ func (t *Tracer) send(step event.Step, msg *message.Message) trace.Span {
 func (t *Tracer) deliver(step event.Step, msg *message.Message) trace.Span {
 	ctx := extract(msg.Context(), msg)
 	if unsampled(ctx) {
-		msg.SetContext(ctx)
+		msg.SetContext(delivered(ctx))
 		return nil
 	}
 	ctx, span := t.start(ctx, "process", trace.SpanKindConsumer, step, linkTo(carried(msg)))
 	inject(ctx, msg)
-	msg.SetContext(context.WithValue(ctx, attemptsKey{}, &attempts{}))
+	msg.SetContext(context.WithValue(delivered(ctx), attemptsKey{}, &attempts{}))
 	return span
+}
+
+type deliveredKey struct{}
+
+// delivered notes the trace of a delivery in its context.
+func delivered(ctx context.Context) context.Context {
+	return context.WithValue(ctx, deliveredKey{}, trace.SpanContextFromContext(ctx).TraceID())
 }
 
 type attemptsKey struct{}
