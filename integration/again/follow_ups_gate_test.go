@@ -5,6 +5,7 @@ package again_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strconv"
 	"sync/atomic"
@@ -50,6 +51,18 @@ func TestAFollowUpIsSentOnceAndLoggedIfItDiffers(t *testing.T) {
 				return err
 			}
 			return publish(ctx, p, event.New("invoiced", body, event.Aggregate("invoice", "1", version)))
+		}),
+		"of event.FollowUp, while a query's rows are open": on(func(ctx context.Context, tx *sql.Tx, p *pipeline.Pipeline, _ int, body []byte) error {
+			rows, err := tx.QueryContext(ctx, "select generate_series(1, 3)")
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+			next := event.New("invoiced", body, event.FollowUp(ctx, "invoices"))
+			if err := errors.Join(rows.Close(), rows.Err()); err != nil {
+				return err
+			}
+			return p.Outbox().Publish("invoices", next)
 		}),
 		"with its own id": on(func(ctx context.Context, _ *sql.Tx, p *pipeline.Pipeline, n int, body []byte) error {
 			return publish(ctx, p, event.New("invoiced", body, event.WithID(fmt.Sprint("invoice-", n))))
