@@ -221,8 +221,11 @@ func EachIdle(ctx context.Context, db *sql.DB, check func(*sql.Conn) error) {
 
 // Discard closes a connection instead of returning it to its pool.
 func Discard(conn *sql.Conn) {
-	_ = conn.Raw(func(raw any) error {
-		closePGX(raw)
-		return driver.ErrBadConn // database/sql closes it and returns this same error
-	})
+	_ = conn.Raw(discard) // database/sql returns the error of discard
+}
+
+// discard is the function for sql.Conn.Raw that makes database/sql close the connection.
+func discard(raw any) error {
+	closePGX(raw)
+	return driver.ErrBadConn
 }

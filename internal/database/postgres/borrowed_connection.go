@@ -137,8 +137,10 @@ func (l *loan) look(ctx context.Context) (cut bool) {
 // giveBack waits until the connection's rows or transaction have ended, and returns it to the pool. Every call waits for that.
 func (l *loan) giveBack() {
 	l.once.Do(func() {
-		if l.left.Load() { // otherwise database/sql passes it on, which costs a waiting caller one of its tries
-			enter(l.conn, func(any) error { return driver.ErrBadConn })
+		// A driver notices a closed socket only at its next call, and look can close an overdue loan's socket at any moment. A connection
+		// that has left its server would cost a waiting caller one of its tries.
+		if l.isOverdue() || l.left.Load() {
+			enter(l.conn, discard)
 		}
 		_ = l.conn.Close() // fails only if database/sql has discarded the connection
 		l.mu.Lock()
@@ -147,6 +149,12 @@ func (l *loan) giveBack() {
 		l.timer.Stop()
 		l.cancel()
 	})
+}
+
+func (l *loan) isOverdue() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.overdue > 0
 }
 
 // explain replaces the driver's error about a socket that look has closed, and marks one that the other side has closed.
