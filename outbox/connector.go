@@ -17,7 +17,7 @@ type ConnectorConfig struct {
 	//
 	// Name a host, and give each host of a list its port. NewConnector refuses an address that the two drivers take to different servers.
 	//
-	// Without an sslmode, it requires TLS, unless all hosts are loopback addresses or sockets.
+	// Without an sslmode, it requires TLS and a trusted certificate, unless all hosts are loopback addresses or sockets.
 	//
 	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work
 	// like binary_parameters=yes.

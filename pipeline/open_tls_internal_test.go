@@ -46,7 +46,7 @@ func TestWithoutAModeOnlyLocalHostsNeedNoTLS(t *testing.T) {
 	} {
 		mode, err := modeOfRelay(address)
 		require.NoError(t, err)
-		require.Equal(t, allowed, mode != "require", "the relay of %s has %s", address, mode)
+		require.Equal(t, allowed, mode != "verify-full", "the relay of %s has %s", address, mode)
 
 		pool, err := postgres.ParseServicePool(address)
 		require.NoError(t, err)

@@ -82,7 +82,7 @@ func TestARemoteHostaddrRequiresTLS(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("PGHOSTADDR", "192.0.2.1")
 	for _, address := range []string{"postgres://localhost/shop", "host=/run/db", "postgres:///shop"} {
-		requireMode(t, "require", address)
+		requireMode(t, "verify-full", address)
 	}
 }
 

@@ -50,10 +50,10 @@ func resolveForPQ(address connstring.Address) (r pqReading, err error) {
 	if inline {
 		forPGX = forPGX.Without("sslcert", "sslkey", "sslrootcert")
 	}
-	if registered || inline && mode == "" {
+	if registered || inline && mode == "" && address.Parameter("sslrootcert") != "" { // lib/pq then verifies against that root
 		forPGX = forPGX.With("sslmode", "require")
 	}
-	if r.reading, err = resolve(forPGX); err != nil {
+	if r.reading, err = resolveWith(forPGX, inline && mode == ""); err != nil {
 		return pqReading{}, err
 	}
 	files, readable := filesOf(address)

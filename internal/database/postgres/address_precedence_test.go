@@ -61,7 +61,8 @@ func TestBothDriversUseTheModeThatTheUserChose(t *testing.T) {
 		"postgres://db/shop?sslmode=disable&ssl=true":            "require",
 		"postgres://db/shop?ssl=true&sslmode=disable":            "require",
 		"postgres://db/shop?sslmode=verify-full&sslmode=disable": "verify-full",
-		"postgres://db/shop?ssl=true":                            "require",
+		"postgres://db/shop?ssl=true":                            "verify-full",
+		"postgres://localhost/shop?ssl=true":                     "require",
 		"postgres://db/shop?service=shop":                        "disable",
 		"host=db sslmode=require sslmode=disable":                "disable",
 		"postgres:///shop?host=/run/db&sslmode=verify-full":      "disable", // a socket has no TLS

@@ -22,12 +22,13 @@ func (e *DoubtfulLoginError) Error() string {
 
 func (e *DoubtfulLoginError) Unwrap() error { return e.Cause }
 
-// HideLogin makes the error of a login with that address safe to print. err may be nil. After one login has succeeded, the address is
-// known to be right, and later errors need no hiding.
+// HideLogin makes the error of a login with that address safe to print, and adds the remedy if TLS is the cause. err may be nil.
+// After one login has succeeded, the address is known to be right, and later errors need no hiding.
 func HideLogin(address string, err error) error {
 	if err == nil {
 		return nil
 	}
+	err = explainTLSAt(address, err)
 	parsed, malformed := connstring.Parse(address)
 	if doubt := errors.Join(malformed, parsed.Doubt); doubt != nil {
 		return &DoubtfulLoginError{Cause: err, doubt: doubt}

@@ -40,9 +40,9 @@ func DescribePeer(err error) string {
 	case errors.Is(err, ErrAddress):
 		return "its address has a parameter that cannot be used"
 	case LacksTLS(err):
-		return "its server has no TLS: turn TLS on there, or add sslmode=disable"
+		return "its server has no TLS: " + tlsRemedy(err)
 	case HasBadCertificate(err):
-		return "its certificate is not trusted"
+		return "its certificate is not trusted: " + tlsRemedy(err)
 	case errors.As(err, new(*net.DNSError)):
 		return "its host name cannot be resolved"
 	case refused:

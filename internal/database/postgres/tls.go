@@ -2,8 +2,6 @@ package postgres
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -11,17 +9,25 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
-// chooseSSLMode returns the mode of an address. given is the result of askPGX.
+// tlsChoice is the sslmode of an address, and where it comes from.
+type tlsChoice struct {
+	mode         string
+	asked        bool // a setting has chosen the mode, or demands TLS
+	trustsSystem bool // no setting names a mode or a root certificate, so the system's roots must accept the server
+}
+
+// chooseSSLMode returns the mode of an address. given is the result of askPGX. needsTLS means at least require.
 //
-// If nothing asks for a mode, TLS is required unless all hosts are on this machine. It is also required if a root certificate is named,
-// which the mode prefer would ignore. A service's prefer counts as no mode, because pgx reports it like its own default.
-func chooseSSLMode(address connstring.Address, jdbcFlag bool, given *pgconn.Config, hostaddr netip.Addr) string {
+// If nothing asks for a mode, the server must have a verified certificate, unless all hosts are on this machine. It must also have one if
+// a root certificate is named, which the mode prefer would ignore. A service's prefer counts as no mode, because pgx reports it like its
+// own default.
+func chooseSSLMode(address connstring.Address, needsTLS bool, given *pgconn.Config, hostaddr netip.Addr) tlsChoice {
 	mode, found, variable := address.SSLMode(), sslModeOf(given), os.Getenv("PGSSLMODE")
+	choice := tlsChoice{asked: needsTLS || mode != "" || found != "prefer" || variable != ""}
 	switch {
 	case requiresTLS(found): // an address cannot lower such a mode of its service
 		mode = connstring.Stronger(mode, found)
@@ -32,13 +38,15 @@ func chooseSSLMode(address connstring.Address, jdbcFlag bool, given *pgconn.Conf
 		mode = connstring.Stronger(found, variable)
 	case isLocal(given, hostaddr) && !namesRoot(address, given):
 		mode = "prefer"
+	case slices.ContainsFunc(attemptsOf(given), hasRoots): // a private authority's certificates often lack the host's name
+		mode = "verify-ca"
 	default:
-		mode = "require"
+		mode, choice.trustsSystem = "verify-full", true
 	}
-	if jdbcFlag {
-		return connstring.Stronger(mode, "require")
+	if choice.mode = mode; needsTLS {
+		choice.mode = connstring.Stronger(mode, "require")
 	}
-	return mode
+	return choice
 }
 
 // sslModeOf returns the mode of the hosts on TCP, or disable if there are none.
@@ -104,28 +112,4 @@ func completeTLS(config *pgconn.Config) error {
 		}
 	}
 	return nil
-}
-
-// refusedTLS is pgx's text for a server without TLS.
-const refusedTLS = "server refused TLS connection"
-
-// LacksTLS reports whether a login has failed because the server offers no TLS. pgx exports no error for that. With sslmode=prefer, it
-// also has that text beside the server's own answer to the login without TLS, which is then the cause.
-func LacksTLS(err error) bool {
-	return errors.Is(err, pq.ErrSSLNotSupported) || err != nil && State(err) == "" && strings.Contains(err.Error(), refusedTLS)
-}
-
-// HasBadCertificate reports whether a login has failed because the server's certificate was refused. With verify-ca, the drivers
-// check it themselves, and return the bare errors of package x509.
-func HasBadCertificate(err error) bool {
-	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.UnknownAuthorityError)) ||
-		errors.As(err, new(x509.HostnameError)) || errors.As(err, new(x509.CertificateInvalidError))
-}
-
-// ExplainTLS adds the remedy if the server offers no TLS.
-func ExplainTLS(err error) error {
-	if !LacksTLS(err) {
-		return err
-	}
-	return fmt.Errorf("%w: turn TLS on at the server, or add sslmode=disable to its address and remove any other sslmode", err)
 }

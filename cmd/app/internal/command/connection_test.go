@@ -29,11 +29,11 @@ func TestTheCommandNeverHasWeakerTLSThanTheUserWrote(t *testing.T) {
 	testkit.NeverWeakerTLS(t, modeOfCommand)
 }
 
-func TestWithoutAModeTheListenerRequiresTLS(t *testing.T) {
+func TestWithoutAModeTheListenerVerifiesTheServer(t *testing.T) {
 	t.Setenv("HOME", t.TempDir()) // a root certificate in the real one would raise the mode
 	mode, err := modeOfCommand("postgres://db.example.com/shop")
 	require.NoError(t, err)
-	require.Equal(t, "require", mode)
+	require.Equal(t, "verify-full", mode)
 }
 
 func openDatabase(t *testing.T, address string) *sql.DB {
