@@ -10,7 +10,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
-	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 	"github.com/millrace-go/millrace/internal/format/header"
@@ -35,13 +34,10 @@ import (
 // Your messages do not get these ids. Watermill's forwarder.NewPublisher may wrap this publisher, or be wrapped by it. Close closes
 // publisher.
 func WithEventIDs(publisher message.Publisher) message.Publisher {
-	return &identifyingPublisher{home.Wrapper{Publisher: publisher}}
+	return &identifyingPublisher{publisher}
 }
 
-type identifyingPublisher struct{ home.Wrapper }
-
-// String lets a consumer see which publisher a handler's returned messages are meant for.
-func (p *identifyingPublisher) String() string { return home.Name(p, home.IdentifyingPublisher) }
+type identifyingPublisher struct{ message.Publisher }
 
 func (p *identifyingPublisher) Publish(topic string, messages ...*message.Message) error {
 	identified := slices.Clone(messages)

@@ -123,8 +123,9 @@ func TestAPublishedFollowUpStaysOneEventAndCanBeCopiedForAnAudit(t *testing.T) {
 		followUp.SetContext(msg.Context())
 		s.publish("invoices", followUp)
 		s.publish("invoices", followUp)
-		s.publish("audit", followUp.Copy()) // under the same id, it would wait for the handler's transaction
-		return nil, nil
+		return nil, outbox.IndependentTx(msg.Context(), s.db, func(ctx context.Context, tx *sql.Tx) error {
+			return s.Publisher().Publish("audit", event.InTx(ctx, followUp.Copy(), tx)) // under the same id, it would wait for the handler
+		})
 	})(event.New("order.paid", nil))
 	require.NoError(t, err)
 	require.Equal(testkit.Promise(t), []string{"invoices", "audit"}, s.column("topic"))

@@ -247,7 +247,7 @@ func TestReturnedMessagesKeepTheirUUIDs(t *testing.T) {
 	router.AddMiddleware(m.p.Middleware)
 	router.AddHandler("split", "orders", orders, "parts", m.p.Publisher(), func(msg *message.Message) ([]*message.Message, error) {
 		return []*message.Message{msg, message.NewMessage("part", nil), message.NewMessage("part", nil)}, nil
-	})
+	}).AddMiddleware(middleware.ReturnThrough(m.p.Publisher()))
 	testkit.Run(t, router)
 	m.topic = "orders"
 	m.write("a")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/millracetest"
 )
 
@@ -122,7 +123,7 @@ func TestWhatAFollowUpInherits(t *testing.T) {
 			kit.Publisher().Publish("publisher", plain("b")),
 			kit.Outbox().Publish("outbox", plain("c")),
 		)
-	})
+	}).AddMiddleware(middleware.ReturnThrough(kit.Publisher()))
 	start(t, router)
 
 	kit.Deliver("orders", event.New("order.paid", nil, event.WithID("cause"), event.PartitionKey("4711"), event.Tenant("shop")))

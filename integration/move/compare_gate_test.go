@@ -78,7 +78,6 @@ var withTheTransaction = []difference{
 	{"Returned messages", "the number of returned messages", only(front), "1", "0"},
 	{"Returned messages", "the metadata of a returned message", only(downstream), "decorated label order_id",
 		"causation_id event_id label millrace_uuid order_id partition_key"},
-	{"Returned messages", "the key of a returned message of order 8", only(downstream), "8", "7"},
 
 	{"Panics", "a panic and a success", only(front), "panic, nil", "nil"},
 

@@ -26,6 +26,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
@@ -169,7 +170,8 @@ func secondStage(t *testing.T) stack {
 			require.NoError(t, err)
 			subscriber, err := p.Subscriber(group)
 			require.NoError(t, err)
-			return process{p.Run, subscriber, wrap(p.Outbox()), []message.HandlerMiddleware{p.Middleware}}
+			publisher := wrap(p.Outbox())
+			return process{p.Run, subscriber, publisher, []message.HandlerMiddleware{p.Middleware, middleware.ReturnThrough(publisher)}}
 		},
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pgxtx"
 	"github.com/millrace-go/millrace/pipeline"
@@ -179,7 +180,7 @@ func consume(t *testing.T, p *pipeline.Pipeline, w way, handler message.NoPublis
 		require.NoError(t, err)
 		rt, err := message.NewRouter(message.RouterConfig{}, nil)
 		require.NoError(t, err)
-		rt.AddMiddleware(p.Middleware)
+		rt.AddMiddleware(p.Middleware, middleware.ReturnThrough(p.Publisher()))
 		rt.AddHandler("follow", "things", things, "returned", p.Publisher(), returning)
 		defer testkit.Run(t, rt)
 	}

@@ -1,8 +1,7 @@
 // Package home ties the publishers of a router or pipeline to its database and its broker, their home.
 //
-// A publisher writes in the transaction that it is given, and a handler's returned messages go to the handler's own outbox. Either may
-// belong to another pipeline, whose relay would take the events elsewhere. A Home refuses that, unless both pipelines have one
-// destination: the place from which consumers read the events.
+// A publisher writes in the transaction that it is given. That transaction may belong to another pipeline, whose relay would take the events
+// elsewhere. A Home refuses that, unless both pipelines have one destination: the place from which consumers read the events.
 package home
 
 import (
@@ -13,9 +12,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-	"unique"
-
-	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/base/attachment"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
@@ -31,9 +27,6 @@ type Home struct {
 	schema       string
 	destinations []string // the pipeline's own outbox, or the sorted addresses of its Kafka cluster
 
-	direct string                  // the name of a broker's publisher that leads there too
-	names  []unique.Handle[string] // the names of Millrace's publishers that lead there: see names.go
-
 	refusals attachment.Map[sql.DB, *error] // by the pool of a transaction; the error is nil if that pool reaches db's database
 
 	mu      sync.Mutex
@@ -48,21 +41,20 @@ type Homed interface{ home() *Home }
 
 func (h *Home) home() *Home { return h }
 
-// Set must be called before the publisher is used. relay is the relay's publisher, or nil.
-func Set(publisher Homed, db *sql.DB, schema string, relay message.Publisher) {
+// Set must be called before the publisher is used.
+func Set(publisher Homed, db *sql.DB, schema string) {
 	h := publisher.home()
 	h.db, h.schema = db, schema
-	h.setDestinations([]string{fmt.Sprintf("schema %s of pool %p", schema, txcontext.Source(db))}, NameOf(relay))
+	h.setDestinations([]string{fmt.Sprintf("schema %s of pool %p", schema, txcontext.Source(db))})
 }
 
 // SetKafka must be called after Set if the broker is Kafka.
 func SetKafka(publisher Homed, brokers []string) {
-	publisher.home().setDestinations(slices.Sorted(slices.Values(brokers)), KafkaPublisher)
+	publisher.home().setDestinations(slices.Sorted(slices.Values(brokers)))
 }
 
-func (h *Home) setDestinations(destinations []string, direct string) {
+func (h *Home) setDestinations(destinations []string) {
 	h.destinations = destinations
-	h.internNames(direct)
 	postgres.StateOf(h.db).Notes.Store(destinationKey{h.schema}, destinations)
 }
 

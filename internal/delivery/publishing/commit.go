@@ -133,7 +133,9 @@ func (c *ownCommit) try(ctx context.Context) error {
 		return err
 	}
 	if c.drafts == nil || *c.needsBegin.Load() {
-		return outbox.TxConfig{Isolation: sql.LevelReadCommitted, MaxAttempts: 1}.IndependentTx(ctx, c.db, c.inTransaction)
+		// IndependentTx would refuse the messages of a logger that publishes, and so fail this Publish.
+		const forPGX = true
+		return outboxdb.RunAndCommit(ctx, c.db, sql.LevelReadCommitted, forPGX, c.inTransaction)
 	}
 	return postgres.OnConn(ctx, c.db, func(ctx context.Context, conn *sql.Conn) error {
 		c.connected, c.session.Conn = true, conn

@@ -13,7 +13,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
 )
@@ -38,7 +37,7 @@ func SubscriptionOf(msg *message.Message, lost *lostcontext.Tracker) *Subscripti
 // through Serve. If the consumer's settings are invalid, each message fails with that error.
 func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 	config := s.config
-	config.CheckReturned = s.refuseBypass
+	config.NeedsReturnThrough = true
 	config.Rules = delivery.Rules{LogsEachParking: true, DayEndsWaits: true} // Watermill would log each failure too
 	const mayHaveMiddleware = true                                           // h includes the router's middleware that was added after this one
 	core, invalid := delivery.NewConsumer(config, h, mayHaveMiddleware)
@@ -86,15 +85,4 @@ func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFu
 		report(err)
 	}
 	return nil, state.redeliver(&d, delivery.Describe(err))
-}
-
-// refuseBypass fails if the messages that a handler has returned would miss its publisher, which may encrypt them or lead elsewhere.
-func (s *Subscription) refuseBypass(ctx context.Context) error {
-	name := message.PublisherNameFromCtx(ctx)
-	isTestKit := name == home.KafkaPublisher && s.script != nil // the test kit stands in for Kafka
-	if delivery.IsNoPublisher(name) || home.Replaces(s.Home, name) || isTestKit {
-		return nil
-	}
-	return fmt.Errorf("middleware: returned messages go to the outbox of the handler's pipeline, and would miss the handler's publisher (%s): "+
-		"publish them inside the handler, or give AddHandler this pipeline's Publisher without a decorator", name)
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
-	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
@@ -58,10 +57,9 @@ var (
 // message belongs to, and tells the Subscription whether the event was recorded before its ack.
 type Subscription struct {
 	// Chain is what the pipeline's Middleware puts around the handler. OwnSettings is true if the consumer has settings that a chain
-	// built by the user would ignore. Home is the outbox that gets returned messages. Set all three before the first Emit.
+	// built by the user would ignore. Set both before the first Emit.
 	Chain       []message.HandlerMiddleware
 	OwnSettings bool
-	Home        home.Homed
 
 	config     delivery.Config
 	topic      string
