@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/transport"
+	"github.com/millrace-go/millrace/internal/transport/lossy"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -114,7 +115,7 @@ type Forwarder struct {
 }
 
 // NewForwarder returns a forwarder that sends the events of db to publisher. It fails if config is invalid or publisher is nil.
-// With a nil logger, the forwarder logs nothing.
+// It also fails if one of Watermill's publishers has a setting that is known to lose events. With a nil logger, the forwarder logs nothing.
 //
 // Any message.Publisher works and gets one event per call. A [Producer], such as kafka.Publisher, gets whole batches and reports
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
@@ -128,6 +129,9 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	}
 	if publisher == nil {
 		return nil, errors.New("forwarder: publisher is nil")
+	}
+	if err := lossy.CheckPublisher(publisher); err != nil {
+		return nil, fmt.Errorf("forwarder: %w", err)
 	}
 	if logger == nil {
 		logger = watermill.NopLogger{}
