@@ -32,11 +32,11 @@ var (
 var errPosition = errors.New("another event already has its position: has the sequence of outbox.position been reset?")
 
 // publishUntilConflict returns the first event that conflicts and all later ones, and writes the others. Only the first has a StoredID.
-func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []*message.Message, parse parser) (left []Conflict, err error) {
+func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []*message.Message, parse parser, limitIdle bool) (left []Conflict, err error) {
 	err = w.each(tx, topic, messages, parse, func(ctx context.Context, part insertion) (err error) {
 		rest := part.rows
 		if len(left) == 0 {
-			if rest, err = w.insertUntilConflict(ctx, tx, part); err != nil || len(rest) == 0 {
+			if rest, err = w.insertUntilConflict(ctx, tx, part, limitIdle); err != nil || len(rest) == 0 {
 				return err
 			}
 			left, err = w.conflicts(ctx, tx, topic, rest[:1])
@@ -51,11 +51,15 @@ func (w *writer) publishUntilConflict(tx txcontext.Tx, topic string, messages []
 }
 
 // insertUntilConflict returns the rows that it has not written.
-func (w *writer) insertUntilConflict(ctx context.Context, tx txcontext.Tx, part insertion) ([]stored.Event, error) {
-	if len(part.rows) == 1 {
+func (w *writer) insertUntilConflict(ctx context.Context, tx txcontext.Tx, part insertion, limitIdle bool) ([]stored.Event, error) {
+	settings := "''"
+	if limitIdle {
+		settings = postgres.Tx{Idle: postgres.SettleTimeout}.Settings()
+	} else if len(part.rows) == 1 {
 		return w.insertNew(ctx, tx, part)
 	}
 	before, after, _ := strings.Cut(postgres.Statement(insertUntilConflictSQL, w.config.Schema), "{{values}}")
+	after = strings.Replace(after, "{{settings}}", settings, 1)
 	query := part.between(before, after)
 	written, err := queryStrings(ctx, tx, query.Query, query.Args...)
 	if err != nil {

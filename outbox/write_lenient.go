@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/stored"
 )
@@ -29,14 +30,14 @@ func (l lenientWriter) Write(topic string, messages []*message.Message) error {
 	return err
 }
 
-func (l lenientWriter) WriteUntilConflict(topic string, messages []*message.Message, unindexed bool) (written int, storedID string, err error) {
+func (l lenientWriter) WriteUntilConflict(topic string, messages []*message.Message, options lenient.Options) (written int, storedID string, err error) {
 	tx, err := l.of.txFor(messages)
 	if err != nil {
 		return 0, "", err
 	}
 	w := l.of.writer
 	messages, steps := w.startSteps(topic, messages)
-	left, err := w.publishUntilConflict(tx, topic, messages, lenientParser(unindexed))
+	left, err := w.publishUntilConflict(tx, topic, messages, lenientParser(options.Unindexed), options.LimitIdle)
 	endSteps(steps, left, err)
 	if len(left) > 0 {
 		storedID = left[0].StoredID

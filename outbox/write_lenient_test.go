@@ -36,7 +36,8 @@ func TestALenientEventKeepsItsOrderAndItsDelay(t *testing.T) {
 	} {
 		msg := withMetadata(id, c.metadata)
 		msg.Metadata[event.IDKey] = id
-		written, _, err := lenient.WriterOf(publisher).WriteUntilConflict("orders", message.Messages{event.InTx(t.Context(), msg, tx)}, id == "unindexed")
+		written, _, err := lenient.WriterOf(publisher).WriteUntilConflict("orders", message.Messages{event.InTx(t.Context(), msg, tx)},
+			lenient.Options{Unindexed: id == "unindexed"})
 		require.NoError(t, err, id)
 		require.Equal(t, 1, written, id)
 		require.Equal(t, "true", last("("+c.holds+") is true"), id)

@@ -123,3 +123,37 @@ func TestARepeatWritesTheEventsThatHadNotCommitted(t *testing.T) {
 	s.publish("orders", list...)
 	require.Equal(testkit.Promise(t), payloadsOf(list), s.payloads())
 }
+
+func TestOnlyThePublishersOwnTransactionGetsAnIdleLimit(t *testing.T) {
+	t.Parallel()
+	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
+	testkit.Exec(t, s.db, `create table limits (n serial, idle text);
+		create function note() returns trigger language plpgsql as $$ begin
+			insert into public.limits (idle) values (current_setting('idle_in_transaction_session_timeout'));
+			return null;
+		end $$;
+		create trigger note after insert on millrace.outbox execute function note()`)
+	s.publish("orders", numbered(t.Context(), "long", outboxdb.DefaultMaxRows+1)...)
+	s.publish("orders", numbered(t.Context(), "chosen", 1, event.IDKey)...)
+	tx := testkit.Begin(t, s.DB())
+	s.publish("orders", numbered(event.ContextWithTx(t.Context(), tx), "joined", 2, event.IDKey)...)
+	require.NoError(t, tx.Commit())
+	require.Equal(t, []string{"10s", "10s", "10s", "0"}, testkit.Column[string](t, s.db, "select idle from limits order by n"))
+}
+
+func TestTheRepeatOfACommittedListTakesFewStatements(t *testing.T) {
+	t.Parallel()
+	for name, keys := range map[string][]string{"generated": nil, "chosen": {event.IDKey}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, list := newDeafSender(t, "commit\x00"), numbered(t.Context(), "a", 10*outboxdb.DefaultMaxRows, keys...)
+			testkit.Exec(t, s.db, "select nextval('inserts')") // the outbox stays open
+			require.ErrorIs(t, s.Publisher().Publish("orders", list...), outbox.ErrOutcomeUnknown)
+			before := testkit.Scan[int](t, s.db, "select last_value from inserts")
+			list = append(list, numbered(t.Context(), "b", 2, keys...)...)
+			s.publish("orders", list...)
+			require.Equal(testkit.Promise(t), payloadsOf(list), s.payloads())
+			require.Less(t, testkit.Scan[int](t, s.db, "select last_value from inserts")-before, 5)
+		})
+	}
+}

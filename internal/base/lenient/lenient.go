@@ -12,8 +12,16 @@ type Writer interface {
 	Write(topic string, messages []*message.Message) error
 
 	// WriteUntilConflict writes the messages before the first one that conflicts with a stored event. It returns their number, and
-	// the id of that stored event, or "". With unindexed, the aggregate stays out of the rows' columns, so its version cannot conflict.
-	WriteUntilConflict(topic string, messages []*message.Message, unindexed bool) (written int, storedID string, err error)
+	// the id of that stored event, or "".
+	WriteUntilConflict(topic string, messages []*message.Message, options Options) (written int, storedID string, err error)
+}
+
+// Options changes a call of WriteUntilConflict.
+type Options struct {
+	// Unindexed keeps the aggregate out of the rows' columns, so its version cannot conflict.
+	Unindexed bool
+	// LimitIdle makes the server end the transaction once it has been idle for postgres.SettleTimeout. That takes no round trip.
+	LimitIdle bool
 }
 
 // Slot is embedded in outbox.ContextPublisher, which thus offers a Writer without an exported name.

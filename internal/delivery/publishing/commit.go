@@ -169,6 +169,7 @@ func (c *ownCommit) inTransaction(ctx context.Context, _ *sql.Tx) error {
 	c.latest = make([]*draft, len(c.messages))
 	for i := range c.messages {
 		c.latest[i] = c.draftOf(ctx, i)
+		c.latest[i].ownTx = true
 	}
 	return postgres.MarkLost(c.write(c.topic, c.latest))
 }

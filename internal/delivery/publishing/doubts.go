@@ -21,12 +21,13 @@ const doubtLifetime = time.Hour
 // doubts has the ids of the events that may have committed. It is safe for concurrent use.
 type doubts struct {
 	mu sync.Mutex
-	of map[string][]*doubt // by subject; equal messages are separate events, so each has its own doubt
+	of map[string]map[string]*doubt // by subject, and then by fingerprint
 }
 
+// doubt has the ids of equal messages, which are separate events.
 type doubt struct {
-	id, fingerprint string
-	expiry          *time.Timer
+	ids    []string // never empty
+	expiry *time.Timer
 }
 
 // take returns the id of each message that is a repeat, and "" for the others. It forgets these ids, so that each serves one repeat.
@@ -39,18 +40,25 @@ func (d *doubts) take(topic string, messages []*message.Message) []string {
 		return ids
 	}
 	for i, msg := range messages {
-		key, wanted := subjectOf(topic, msg), fingerprint(msg)
-		d.mu.Lock()
-		waiting := slices.Clone(d.of[key])
-		if n := slices.IndexFunc(waiting, func(w *doubt) bool { return w.fingerprint == wanted }); n >= 0 {
-			ids[i], waiting = waiting[n].id, waiting[n:n+1]
-		}
-		for _, ended := range waiting {
-			d.forget(key, ended)
-		}
-		d.mu.Unlock()
+		ids[i] = d.takeOne(subjectOf(topic, msg), fingerprint(msg))
 	}
 	return ids
+}
+
+func (d *doubts) takeOne(subject, content string) (id string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	found := d.of[subject][content]
+	if found == nil {
+		for other := range d.of[subject] {
+			d.forget(subject, other)
+		}
+		return ""
+	}
+	if id, found.ids = found.ids[0], found.ids[1:]; len(found.ids) == 0 {
+		d.forget(subject, content)
+	}
+	return id
 }
 
 func (d *doubts) isEmpty() bool {
@@ -61,25 +69,36 @@ func (d *doubts) isEmpty() bool {
 
 // keep remembers the id of a message for its repeat.
 func (d *doubts) keep(topic string, msg *message.Message, id string) {
-	key, kept := subjectOf(topic, msg), &doubt{id: id, fingerprint: fingerprint(msg)}
+	subject, content := subjectOf(topic, msg), fingerprint(msg)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.of == nil {
-		d.of = map[string][]*doubt{}
+	kept := &doubt{}
+	if equal := d.of[subject][content]; equal != nil {
+		equal.expiry.Stop()
+		kept.ids = equal.ids
 	}
-	d.of[key] = append(d.of[key], kept)
+	kept.ids = append(kept.ids, id)
 	kept.expiry = time.AfterFunc(doubtLifetime, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.forget(key, kept)
+		if d.of[subject][content] == kept {
+			d.forget(subject, content)
+		}
 	})
+	if d.of == nil {
+		d.of = map[string]map[string]*doubt{}
+	}
+	if d.of[subject] == nil {
+		d.of[subject] = map[string]*doubt{}
+	}
+	d.of[subject][content] = kept
 }
 
 // forget removes one doubt. The caller holds mu.
-func (d *doubts) forget(key string, gone *doubt) {
-	gone.expiry.Stop()
-	if d.of[key] = slices.DeleteFunc(d.of[key], func(other *doubt) bool { return other == gone }); len(d.of[key]) == 0 {
-		delete(d.of, key)
+func (d *doubts) forget(subject, content string) {
+	d.of[subject][content].expiry.Stop()
+	if delete(d.of[subject], content); len(d.of[subject]) == 0 {
+		delete(d.of, subject)
 	}
 }
 

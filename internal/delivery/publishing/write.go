@@ -7,7 +7,6 @@ package publishing
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/base/lenient"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
@@ -26,9 +26,6 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/outbox"
 )
-
-//go:embed sql/has_copy.sql
-var hasCopySQL string
 
 // chosenIDKey is the metadata key that keeps the caller's event_id after replaceID has replaced it.
 const chosenIDKey = "millrace_chosen_id"
@@ -42,9 +39,12 @@ type draft struct {
 	// unindexed is set if another event already has this version of the aggregate. The aggregate is then stored only in the metadata, and
 	// not in the row's columns, where it would conflict.
 	unindexed bool
-	placed    bool   // place has made sure that the id belongs to the topic's shard (order.go)
-	original  string // for a poison copy, the event_id of the event that failed first (poison.go); otherwise ""
-	earlier   string // the id that renew must use next, because a Publish with an unknown outcome has used it (doubts.go)
+	// ownTx is set if the Publisher has begun the draft's transaction. If the COMMIT of that transaction is lost on the way, the server must
+	// end it, because a repeat has the same ids and waits for it.
+	ownTx    bool
+	placed   bool   // place has made sure that the id belongs to the topic's shard (order.go)
+	original string // for a poison copy, the event_id of the event that failed first (poison.go); otherwise ""
+	earlier  string // the id that renew must use next, because a Publish with an unknown outcome has used it (doubts.go)
 }
 
 // origin says where a draft's event_id is from.
@@ -192,15 +192,17 @@ func (p *Publisher) unwritten(drafts []*draft) ([]*draft, error) {
 //
 // Conflicts tend to come together. So the statement after a conflict has one draft, and each further statement has twice as many.
 func (p *Publisher) insert(topic string, drafts []*draft) error {
-	if !slices.ContainsFunc(drafts, (*draft).mayConflict) {
+	ownTx := len(drafts) > 0 && drafts[0].ownTx
+	if !ownTx && !slices.ContainsFunc(drafts, (*draft).mayConflict) {
 		return p.outbox.Write(topic, sealed(drafts...))
 	}
 	ctx, written := drafts[0].Context(), 0
+	mayBeRepeat := ownTx
 	for limit := outboxdb.DefaultMaxRows; len(drafts) > 0; {
 		part := untilRepeatedID(drafts[:min(limit, len(drafts))])
 		// The flag unindexed of part[0] is valid for the whole part. Only resolve sets this flag, and after resolve the limit is 1, so a
 		// draft with the flag is alone in its part.
-		n, storedID, err := p.outbox.WriteUntilConflict(topic, sealed(part...), part[0].unindexed)
+		n, storedID, err := p.outbox.WriteUntilConflict(topic, sealed(part...), lenient.Options{Unindexed: part[0].unindexed, LimitIdle: ownTx})
 		if err != nil {
 			return err
 		}
@@ -210,10 +212,19 @@ func (p *Publisher) insert(topic string, drafts []*draft) error {
 			continue
 		}
 		limit = 1
-		if isDuplicate, err := p.resolve(topic, drafts[0], storedID); err != nil {
+		isDuplicate, err := p.resolve(topic, drafts[0], storedID)
+		if err != nil {
 			return err
-		} else if isDuplicate {
-			drafts = drafts[1:]
+		}
+		if !isDuplicate {
+			continue
+		}
+		// The list may be a repeat of one that has committed. Three statements for each of its events could exceed the time limit.
+		if drafts = drafts[1:]; mayBeRepeat {
+			mayBeRepeat = false
+			if drafts, err = p.withoutDuplicates(topic, drafts); err != nil {
+				return err
+			}
 		}
 	}
 	// If all drafts were duplicates, nothing was written, so the commit would not wait for a synchronous standby. But the stored events
@@ -243,17 +254,15 @@ func (p *Publisher) resolve(topic string, d *draft, storedID string) (isDuplicat
 		d.unindexed = true
 		return false, nil
 	}
-	// A message of PoisonQueue never counts as a duplicate. Its id came from a subscriber, and was not chosen by the caller. One event
-	// can fail in several handlers, or several times, and each failure needs its own message.
-	if header.FailedOn(d.Metadata) != "" && d.origin != repeated {
+	if !d.mayBeDuplicate() {
 		d.renew()
 		return false, p.place(topic, d)
 	}
-	copies, err := queryNumber(d.Context(), postgres.Statement(hasCopySQL, p.schema), d.id(), topic, postgres.Nullable(d.Payload))
+	fresh, err := p.withoutDuplicates(topic, []*draft{d})
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("compare with the stored event: %w", err)
-	case copies > 0:
+		return false, err
+	case len(fresh) == 0:
 		return true, nil
 	case d.origin == chosen:
 		p.replaceID(topic, d, errTaken)
