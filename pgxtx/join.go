@@ -1,19 +1,18 @@
 package pgxtx
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -27,7 +26,7 @@ func Join(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.
 }
 
 // Independent is outbox.IndependentTx for pgx. It runs fn in a transaction of its own, whatever ctx carries. It uses the database's
-// default isolation, and runs fn again after a serialization failure. Errors and panics are as in outbox.IndependentTx.
+// default isolation, and runs fn again after a serialization failure or a deadlock. Errors and panics are as in outbox.IndependentTx.
 func Independent(ctx context.Context, db Beginner, fn func(ctx context.Context, tx pgx.Tx) error) error {
 	return TxConfig{}.Independent(ctx, db, fn)
 }
@@ -38,8 +37,11 @@ type TxConfig struct {
 	// level. By default, a transaction begins at the database's default, and Join accepts any level.
 	Isolation pgx.TxIsoLevel
 
-	// MaxAttempts is how often a transaction runs before its serialization failure is returned. The default is 30.
+	// MaxAttempts is how often a transaction runs before its serialization failure or deadlock is returned. The default is 30.
 	MaxAttempts int
+
+	// Logger gets an error for each repeat after a deadlock. By default, that line goes to standard error.
+	Logger watermill.LoggerAdapter
 }
 
 // Validate returns an error that lists every invalid field.
@@ -73,7 +75,7 @@ func (c TxConfig) Independent(ctx context.Context, db Beginner, fn func(ctx cont
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("pgxtx: invalid TxConfig: %w", err)
 	}
-	return postgres.Repeat(ctx, cmp.Or(c.MaxAttempts, postgres.DefaultAttempts), func() error { return run(ctx, db, c.Isolation, fn) })
+	return nesting.Repeat(ctx, c.MaxAttempts, c.Logger, func() error { return run(ctx, db, c.Isolation, fn) })
 }
 
 func findTx(ctx context.Context, db Beginner) (target nesting.Target, tx pgx.Tx, err error) {
