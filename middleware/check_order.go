@@ -7,7 +7,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/delivery/order"
-	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
 // ErrOrder means that middleware is in a place where it loses events or doubles effects. The text names the middleware and says
@@ -18,11 +17,9 @@ var ErrOrder = order.ErrOrder
 // CheckOrder returns ErrOrder for each unsafe middleware in a chain, with its place. Pass the chain outermost first, as to
 // AddMiddleware: the router's middleware, then the handler's.
 //
-// It refuses Watermill's Deduplicator and InstantAck anywhere, and Retry, PoisonQueue and DeadLetter after Dedup. It does not
-// recognise middleware that you wrapped in a function of your own. Call it although Dedup checks the order at run time: Dedup misses
-// some unsafe orders, for example if a middleware starts a goroutine.
-//
-// It accepts IgnoreErrors and Duplicator after Dedup, but logs them to standard error.
+// It refuses Watermill's Deduplicator and InstantAck anywhere, and Retry, PoisonQueue, DeadLetter, IgnoreErrors and Duplicator after
+// Dedup. It does not recognise middleware that you wrapped in a function of your own. Call it although Dedup checks the order at run
+// time: Dedup misses some unsafe orders, for example if a middleware starts a goroutine.
 func CheckOrder(chain ...message.HandlerMiddleware) error {
 	var errs []error
 	unsafe := order.Deduplicator | order.InstantAck
@@ -31,8 +28,7 @@ func CheckOrder(chain ...message.HandlerMiddleware) error {
 		case m == nil:
 			errs = append(errs, fmt.Errorf("middleware %d of %d is nil", i+1, len(chain)))
 		case kind == order.Dedup:
-			unsafe |= order.Retry | order.PoisonQueue | order.DeadLetter
-			order.ReportHiding(guard.OrStandardError(nil), "", chain[i+1:]...)
+			unsafe |= order.Retry | order.PoisonQueue | order.DeadLetter | order.IgnoreErrors | order.Duplicator
 		case kind&unsafe != 0:
 			errs = append(errs, fmt.Errorf("middleware %d of %d: %w", i+1, len(chain), kind.Misplaced()))
 		}

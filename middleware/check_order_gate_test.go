@@ -197,7 +197,7 @@ func TestAnEventTakesEffectWhenAnInnerDeduplicatorHasForgottenIt(t *testing.T) {
 
 func TestMisplacedMiddlewareIsLeftAloneWhileItDoesNoHarm(t *testing.T) {
 	r := newRig(t)
-	for _, order := range []string{"Dedup Retry", "Dedup Timeout Retry", "Dedup Retry Retry"} {
+	for _, order := range []string{"Dedup Retry", "Dedup Timeout OwnRetry", "Dedup Retry Retry"} {
 		var calls atomicCounter
 		require.NoError(t, r.mixed(order, 0).around(func(msg *message.Message) error {
 			if calls.add() == 1 {
@@ -218,7 +218,8 @@ func TestMisplacedMiddlewareIsNoticedAfterManyIgnoredEvents(t *testing.T) {
 	r := newRig(t)
 	for order, ignored := range map[string]int{"Dedup PoisonQueue": 101, "Dedup Retry": 101} {
 		handler, msg := writeThen(1, returnFailure), event.New("order.paid", []byte("x"))
-		deliver := r.mixed(order, 0).around(func(msg *message.Message) error {
+		m := r.mixed(order, 0)
+		deliver := m.around(func(msg *message.Message) error {
 			if msg.Payload == nil {
 				return nil
 			}
@@ -228,7 +229,7 @@ func TestMisplacedMiddlewareIsNoticedAfterManyIgnoredEvents(t *testing.T) {
 			require.NoError(t, deliver(event.New("other", nil)))
 		}
 		require.NoError(t, deliver(msg))
-		require.Equal(testkit.Promise(t), 1, r.count("select count(*) from effect where event_id = $1", msg.UUID), order)
+		require.Equal(testkit.Promise(t), 1, r.count("select count(*) from effect where event_id = $1", msg.UUID)+len(m.poison.messages), order)
 	}
 }
 
@@ -284,7 +285,7 @@ func TestAnUnsafeOrderIsLoggedOnceBeforeAnEventFails(t *testing.T) {
 		"Dedup InstantAck":              "remove InstantAck",
 		"Deduplicator Dedup":            "remove Watermill's Deduplicator",
 		"Dedup Deduplicator":            "remove Watermill's Deduplicator",
-		"Dedup Timeout Retry":           "move Retry",
+		"Dedup Retry Timeout":           "move Retry",
 		"Dedup PoisonQueue":             "move PoisonQueue",
 		"Dedup DeadLetter":              "move DeadLetter",
 
@@ -304,7 +305,7 @@ func TestAnUnsafeOrderIsLoggedOnceBeforeAnEventFails(t *testing.T) {
 
 func TestALoopInAHandlerIsNotTakenForARetry(t *testing.T) {
 	r := newRig(t)
-	require.NoError(t, r.mixed("Dedup Timeout Retry", 0).around(func(msg *message.Message) (err error) {
+	require.NoError(t, r.mixed("Dedup Retry Timeout", 0).around(func(msg *message.Message) (err error) {
 		for range 3 {
 			err = errors.Join(err, write(msg))
 		}

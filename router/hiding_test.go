@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -33,7 +35,13 @@ func TestMiddlewareThatHidesAFailureOrRepeatsTheHandlerIsLoggedOnce(t *testing.T
 		}
 	}
 	require.NoError(t, r.Handle("hides", "orders", refuse, swallow))
-	require.NoError(t, r.Handle("repeats", "orders", ignore, wmiddleware.Recoverer, wmiddleware.Duplicator))
+	twice := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			_, _ = h(msg)
+			return h(msg)
+		}
+	}
+	require.NoError(t, r.Handle("repeats", "orders", ignore, wmiddleware.Recoverer, twice))
 	require.NoError(t, r.Handle("succeeds", "orders", ignore, swallow))
 	require.NoError(t, r.Handle("fails", "orders", refuse, wmiddleware.Recoverer))
 	ended := make(chan error, 1)
@@ -51,7 +59,6 @@ func TestMiddlewareThatHidesAFailureOrRepeatsTheHandlerIsLoggedOnce(t *testing.T
 	}
 	require.ElementsMatch(t, []string{
 		"hides e-1 the handler failed and its middleware retu",
-		"repeats <nil> unsafe order of middleware: move Duplicato",
 		"repeats e-1 middleware called the handler twice in one",
 	}, lines)
 }
@@ -81,4 +88,93 @@ func TestThrottleInsideAnAttemptIsLoggedOnce(t *testing.T) {
 		named = append(named, line.Fields["consumer"])
 	}
 	require.ElementsMatch(t, []any{"added before the router's", "own"}, named)
+}
+
+// outcomes gives an event to the consumers that add adds. It returns each consumer's rows, and how many writes of write have committed.
+func outcomes(t *testing.T, add func(r *router.Router, write message.NoPublishHandlerFunc) error) []string {
+	t.Helper()
+	db, source := testkit.Migrated(t), gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	testkit.Exec(t, db, "create table effect (consumer text, event_id text)")
+	r, err := router.New(db, router.Config{
+		ConsumeOnly: true, SubscriberConstructor: func(_, _ string) (message.Subscriber, error) { return source, nil },
+		Retry: middleware.Retry{InitialInterval: time.Microsecond}, Park: middleware.Park{MaxRounds: 1, MinDelay: time.Hour, MaxDelay: time.Hour},
+	}, nil)
+	require.NoError(t, err)
+	require.NoError(t, add(r, func(msg *message.Message) error {
+		return event.QueueInsert(msg.Context(), "insert into effect (consumer, event_id) values ($1, $2)", middleware.LogFields(msg)["consumer"], msg.UUID)
+	}))
+	stop := testkit.Run(t, r)
+	require.NoError(t, source.Publish("orders", event.New("x", nil, event.WithID("a"), event.PartitionKey("a"))))
+	stop()
+	return testkit.Column[string](t, db, `select concat_ws(' ', consumer, state, (select count(*) from effect e where e.consumer = i.consumer),
+		substring(last_error from 'move \w+|set that deadline itself')) from millrace.inbox i`)
+}
+
+func TestWatermillsMiddlewareOfAConsumerIsRolledBackOnlyWhenItActs(t *testing.T) {
+	t.Parallel()
+	errAway := errors.New("away")
+	ignoreErrors := wmiddleware.NewIgnoreErrors([]error{errAway}).Middleware
+	wrapped := func(h message.HandlerFunc) message.HandlerFunc { return ignoreErrors(h) }
+	timeout, retry := wmiddleware.Timeout(time.Minute), wmiddleware.Retry{MaxRetries: 1}.Middleware
+	require.ElementsMatch(testkit.Promise(t), []string{
+		"healthy done 1", "ignored parked 0 move IgnoreErrors", "wrapped parked 0 move IgnoreErrors", "retried done 1", "doubled parked 0 move Duplicator",
+	}, outcomes(t, func(r *router.Router, write message.NoPublishHandlerFunc) error {
+		failing := func(times int) message.NoPublishHandlerFunc {
+			return func(msg *message.Message) error {
+				if times--; write(msg) != nil || times >= 0 {
+					return errAway
+				}
+				return nil
+			}
+		}
+		return errors.Join(
+			r.Handle("healthy", "orders", write, ignoreErrors, timeout, retry),
+			r.Handle("ignored", "orders", failing(9), ignoreErrors, middleware.Recoverer),
+			r.Handle("wrapped", "orders", failing(9), wrapped),
+			r.Handle("retried", "orders", failing(1), timeout, retry),
+			r.Handle("doubled", "orders", write, wmiddleware.Duplicator))
+	}))
+}
+
+func TestAHandlersOwnDeadlineCountsOnlyBehindThatOfMiddleware(t *testing.T) {
+	t.Parallel()
+	reads := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			msg.Context().Deadline()
+			return h(msg)
+		}
+	}
+	limited := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			ctx, cancel := context.WithTimeout(msg.Context(), 20*time.Second)
+			defer cancel()
+			msg.SetContext(ctx)
+			return h(msg)
+		}
+	}
+	require.ElementsMatch(testkit.Promise(t), []string{
+		"alone done 1", "route done 1", "observed done 1", "restores done 1",
+		"limited dead 0 set that deadline itself", "wrapped dead 0 set that deadline itself",
+	}, outcomes(t, func(r *router.Router, write message.NoPublishHandlerFunc) error {
+		looksUp := func(msg *message.Message) error {
+			err := write(msg)
+			ctx, cancel := context.WithTimeout(msg.Context(), time.Millisecond)
+			defer cancel()
+			msg.SetContext(ctx)
+			<-ctx.Done()
+			return err
+		}
+		restores := func(msg *message.Message) error {
+			defer msg.SetContext(msg.Context())
+			return looksUp(msg)
+		}
+		careless := func(msg *message.Message) ([]*message.Message, error) { <-msg.Context().Done(); return nil, nil }
+		return errors.Join(
+			r.Handle("alone", "orders", looksUp),
+			r.Consume("route", handlers.ConsumerConfig{}, handlers.Route{Topic: "orders", Handler: looksUp}),
+			r.Handle("observed", "orders", looksUp, reads),
+			r.Handle("restores", "orders", restores, limited),
+			r.Handle("limited", "orders", looksUp, limited),
+			r.HandleWithEvents("wrapped", "orders", "mails", wmiddleware.Timeout(time.Millisecond)(careless)))
+	}))
 }

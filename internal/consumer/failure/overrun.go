@@ -1,6 +1,7 @@
 package failure
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -19,6 +20,10 @@ func LateSuccess(ended error) error {
 	return fmt.Errorf("%w (%w), so its work may be incomplete: return the context's error, or raise the limit that has ended the context: "+
 		"HandlerTimeout, a Timeout middleware, or the subscriber's wait for an ack", ErrLateSuccess, ended)
 }
+
+// ErrMissedDeadline is the ErrLateSuccess for a deadline on the message that middleware or the handler has set.
+var ErrMissedDeadline = fmt.Errorf("%w. If your handler has set that deadline itself, pass its context only to the step that needs it, "+
+	"or restore the message's context with SetContext before you return", LateSuccess(context.DeadlineExceeded))
 
 // Overrun is the error of an attempt that has failed after its HandlerTimeout.
 type Overrun struct {

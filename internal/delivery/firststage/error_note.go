@@ -8,7 +8,6 @@ package firststage
 // the two, and judgeAck must agree with it.
 
 import (
-	"context"
 	"errors"
 	"sync/atomic"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 var errRouterNacked = errors.New("the router has nacked the message, and the handler's error is unknown")
@@ -79,9 +79,10 @@ func (n *ErrorNote) hasFailed() bool {
 // Around calls the handler and notes its error. Only the latest call counts, because a Retry may stand in front.
 func (n *ErrorNote) Around(h message.HandlerFunc, msg *message.Message) (produced []*message.Message, err error) {
 	n.late.Store(false)
+	deadlines := order.WatchDeadlines(msg)
 	defer func() {
 		n.err.Store(&err)
-		if delivery.MissedDeadline(msg) {
+		if deadlines.Missed(msg) {
 			n.late.Store(true)
 		}
 	}()
@@ -121,7 +122,7 @@ func (n *ErrorNote) judgeAck(ended error, timedOut bool) error {
 	case ended != nil:
 		return failure.LateSuccess(ended)
 	case !n.hasFailed() && (timedOut || n.late.Load()): // otherwise middleware has dealt with the handler's error
-		return failure.LateSuccess(context.DeadlineExceeded)
+		return failure.ErrMissedDeadline // the caller replaces this text if timedOut
 	}
 	return nil
 }

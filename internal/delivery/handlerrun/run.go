@@ -125,6 +125,9 @@ func (r *Run) arrive(request Request) (first bool, err error) {
 	return r.arrivals == 1, nil
 }
 
+// IsCall reports whether the run has reached a route with a call. Middleware can neither repeat such a route nor hide its failure.
+func (r *Run) IsCall() bool { return r != nil && (r.outcome != nil || r.Report().Request != nil) }
+
 // Report returns what has happened so far.
 func (r *Run) Report() Report {
 	if r == nil {

@@ -61,9 +61,9 @@ var remedies = map[Kind]string{
 	Deduplicator: "remove Watermill's Deduplicator from AddMiddleware, because it drops a failed event when it comes again; " +
 		"the inbox drops duplicates instead",
 	InstantAck: "remove InstantAck from AddMiddleware, and any msg.Ack, because an event that is acknowledged before its commit can be lost",
-	IgnoreErrors: "move IgnoreErrors before Dedup, or under the pipeline's Middleware return event.Permanent instead, " +
-		"because in the transaction it commits the writes of a failed handler",
-	Duplicator: "move Duplicator before " + transaction + ", because in the transaction each effect is committed twice",
+	IgnoreErrors: "move IgnoreErrors before Dedup, or in a pipeline remove it and let the handler return nil or event.Permanent, " +
+		"because in the transaction it would commit the writes of a failed handler",
+	Duplicator: "move Duplicator before " + transaction + ", because in the transaction it would commit each effect twice",
 	Throttle: "replace Throttle with handlers.ConsumerConfig.RateLimit, or move it before Timeout and " + transaction + ", " +
 		"because an event that waits inside its attempt holds a connection and uses up its time limit",
 }

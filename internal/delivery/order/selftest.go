@@ -47,7 +47,7 @@ func recognises(s specimens) bool {
 			return false
 		}
 	}
-	for _, m := range s.hiding { // ReportHiding gets a middleware, or the handler that it has returned
+	for _, m := range s.hiding { // CheckOrder gets a middleware, and a Watch the handler that it has returned
 		if Of(m)&hiding == 0 || Of(m(nil))&hiding == 0 {
 			return false
 		}

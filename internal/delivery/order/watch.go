@@ -2,9 +2,10 @@ package order
 
 // Middleware inside the transaction can turn a failure into a success, which would commit the failed handler's writes. This file finds
 // that while the handler runs: the message gets a probe as its context, which reads the call stack of everyone who uses it. That is slow,
-// so only a handler's first calls are watched, unless they show such middleware.
+// so only a handler's first calls are watched, unless they show such middleware. unseen.go has the middleware that acts unseen.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,13 +21,14 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/callers"
 )
 
 const (
-	// The watch ends with the first call that uses the transaction and shows no misplaced middleware, or after idleCalls without
-	// such a call. PoisonQueue shows in the metadata, also after the watch has ended.
+	// The watch ends with the first call that uses the transaction and shows no misplaced middleware. After idleCalls without such a
+	// call, a probe sleeps until it is asked for the transaction. PoisonQueue shows in the metadata, also after the watch has ended.
 	idleCalls = 100
 	// maxUnapplied bounds the memory for failed events. Beyond it, every event counts as one that may have failed.
 	maxUnapplied = 10_000
@@ -39,9 +41,12 @@ var ErrPoisoned = event.Permanent(errors.New("the event is in the poison topic")
 
 // Watch calls what is inside Dedup, and turns a false success into an error. It is safe for concurrent use.
 type Watch struct {
-	inner message.HandlerFunc
-	calls atomic.Int32 // the watched calls; at idleCalls, the watch ends
-	found atomic.Bool  // some middleware is misplaced, so each call is watched
+	inner     message.HandlerFunc
+	outermost Kind         // inner itself, if that is hiding middleware
+	calls     atomic.Int32 // the watched calls, up to idleCalls
+	ended     atomic.Bool
+	found     atomic.Bool           // some middleware is misplaced, so each call is watched
+	refusal   atomic.Pointer[error] // for all further calls, which would only repeat the handler's outside effects
 
 	logger   watermill.LoggerAdapter
 	reported atomic.Uint32 // a set of kinds
@@ -53,7 +58,7 @@ type Watch struct {
 
 // NewWatch returns the watch for one handler.
 func NewWatch(inner message.HandlerFunc, logger watermill.LoggerAdapter) *Watch {
-	return &Watch{inner: inner, logger: logger, unapplied: map[string]bool{}}
+	return &Watch{inner: inner, outermost: Of(inner) & hiding, logger: logger, unapplied: map[string]bool{}}
 }
 
 // LookAround logs and returns a Deduplicator among the callers. Without one, it returns 0.
@@ -65,6 +70,9 @@ func (w *Watch) LookAround(ctx context.Context, consumer string) Kind {
 
 // Report logs each misplaced kind once.
 func (w *Watch) Report(kinds Kind, consumer string) {
+	if kinds == 0 {
+		return
+	}
 	kinds &^= Kind(w.reported.Or(uint32(kinds)) & math.MaxUint16)
 	for kind := range remedies {
 		if kinds&kind != 0 {
@@ -74,11 +82,19 @@ func (w *Watch) Report(kinds Kind, consumer string) {
 }
 
 // Call calls the handler with its middleware. The context of msg carries the transaction.
-func (w *Watch) Call(msg *message.Message, e inbox.Event) ([]*message.Message, error) {
-	if _, requeued := msg.Metadata[reasonKey]; requeued || w.found.Load() || w.calls.Load() < idleCalls {
-		return w.watched(msg, e)
+func (w *Watch) Call(msg *message.Message, e inbox.Event) (produced []*message.Message, err error) {
+	if refusal := w.refusal.Load(); refusal != nil {
+		return nil, *refusal
 	}
-	produced, err := w.inner(msg)
+	_, requeued := msg.Metadata[reasonKey]
+	switch ended := w.ended.Load(); {
+	case requeued || w.found.Load() || !ended && w.calls.Load() < idleCalls:
+		return w.watched(msg, e, &probe{})
+	case !ended:
+		produced, err = w.watched(msg, e, &probe{sleeps: true})
+	default:
+		produced, err = w.inner(msg)
+	}
 	if _, poisoned := msg.Metadata[reasonKey]; poisoned && err == nil {
 		w.found.Store(true) // the next delivery shows what happens
 		return nil, again(PoisonQueue)
@@ -95,24 +111,28 @@ func (w *Watch) Applied(e inbox.Event) {
 	}
 }
 
-func (w *Watch) watched(msg *message.Message, e inbox.Event) (produced []*message.Message, err error) {
-	p := &probe{Context: msg.Context()}
+func (w *Watch) watched(msg *message.Message, e inbox.Event, p *probe) (produced []*message.Message, err error) {
+	p.Context, p.kinds, p.unseen = msg.Context(), w.outermost, w.outermost
 	msg.SetContext(p)
 	defer func() { // a handler that panics has passed the Deduplicator too
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		w.Report(p.kinds, e.Consumer)
 		switch {
-		case p.kinds&^Throttle != 0: // Throttle changes no result, so it needs no further watching
+		case p.kinds&^(Throttle|hiding) != 0: // the probe never sees these change a result
 			w.found.Store(true)
-		case p.hadTx && err == nil:
-			w.calls.Store(idleCalls)
+		case p.hadTx && err == nil && p.unseen == 0:
+			w.ended.Store(true)
 		case w.calls.Load() < idleCalls:
 			w.calls.Add(1)
 		}
 		repeated := p.kinds&Deduplicator != 0 && w.remember(e)
 		if err == nil {
 			err = p.verdict(e, repeated && len(produced) == 0)
+		}
+		if refusal := p.refusal(len(produced) > 0); refusal != nil && !handlerrun.From(p.Context).IsCall() {
+			w.refusal.Store(&refusal)
+			err = cmp.Or(err, refusal)
 		}
 	}()
 	return w.inner(msg)
@@ -139,7 +159,10 @@ type probe struct {
 	context.Context //nolint:containedctx // it is a context
 
 	mu                 sync.Mutex
+	sleeps             bool // it reads no call stack before it is asked for the transaction
 	kinds              Kind
+	unseen             Kind // those of kinds whose harm the probe cannot see
+	seenRetries        int  // how many of Watermill's Retry call Done on the probe
 	hadTx              bool
 	retried            bool
 	rewrote            bool // an attempt that had the transaction was retried
@@ -165,29 +188,38 @@ func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	return nil
 }
 
-// Done is called in each pause between two attempts of a Retry. A Timeout between Dedup and Retry hides these calls.
+// Done is called by Watermill's Retry before each attempt, and in each pause. A Timeout between Dedup and Retry hides these calls.
 func (p *probe) Done() <-chan struct{} {
-	frames := inside(callers.Frames())
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.note(frames)
-	inWatermillsRetry := len(frames) > 1 && strings.Contains(frames[0].Function, "cenkalti/backoff") && ofFrame(frames[1]) == Retry
-	inOwnRetry := len(frames) > 0 && strings.HasSuffix(frames[0].Function, retryFunction)
-	if inWatermillsRetry || inOwnRetry {
-		p.retried, p.rewrote = true, p.hadTx
+	if p.sleeps {
+		return p.Context.Done()
 	}
+	frames := inside(callers.Frames())
+	switch {
+	case isBackoffOfRetry(frames):
+		p.retried, p.rewrote = true, p.hadTx
+	case len(frames) > 0 && ofFrame(frames[0]) == Retry:
+		p.seenRetries = max(p.seenRetries, retries(unwatched(frames)))
+	}
+	p.note(frames, false)
 	return p.Context.Done()
 }
 
-// Value is called by everything that needs the transaction, and by PoisonQueue when it publishes.
+// Value is called by everything that needs the transaction, by PoisonQueue when it publishes, and in each pause of Millrace's Retry.
 func (p *probe) Value(key any) any {
 	value := p.Context.Value(key)
-	frames := inside(callers.Frames())
+	_, isTx := value.(txcontext.Tx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.note(frames)
-	_, isTx := value.(txcontext.Tx)
+	if p.sleeps = p.sleeps && !isTx; p.sleeps {
+		return value
+	}
+	frames := inside(callers.Frames())
+	p.note(frames, isTx)
 	switch {
+	case isPauseOfOwnRetry(frames):
+		p.retried, p.rewrote = true, p.hadTx
 	case runs(frames, ".publishPoisonMessage"):
 		p.poisoned, p.poisonInTx = true, p.poisonInTx || isTx
 	case isTx:
@@ -196,8 +228,15 @@ func (p *probe) Value(key any) any {
 	return value
 }
 
-func (p *probe) note(frames []runtime.Frame) {
-	kinds := ofFrames(frames) &^ hiding // ReportHiding and WatchCalls log those
+// isPauseOfOwnRetry reports whether Millrace's Retry asks for the signal of a stop.
+func isPauseOfOwnRetry(frames []runtime.Frame) bool {
+	at := slices.IndexFunc(frames, func(frame runtime.Frame) bool { return strings.HasSuffix(frame.Function, retryFunction) })
+	return at > 0 && strings.HasSuffix(frames[at-1].Function, "/event.Stopping")
+}
+
+func (p *probe) note(frames []runtime.Frame, asksForTx bool) {
+	p.noteUnseen(frames, asksForTx)
+	kinds := ofFrames(frames)
 	p.kinds |= kinds
 	p.passedDeduplicator = p.passedDeduplicator || kinds&Deduplicator != 0 && !runs(frames, "(*Deduplicator).IsDuplicate")
 }

@@ -7,15 +7,29 @@ package callers
 import "runtime"
 
 // Frames returns the callers of the function that calls Frames, innermost first.
-func Frames() (all []runtime.Frame) {
+func Frames() []runtime.Frame { return capture().Frames() }
+
+// Stack is a call stack whose names have not been looked up, which is most of the work.
+type Stack []uintptr
+
+// Capture returns the callers of the function that calls Capture.
+func Capture() Stack { return capture() }
+
+func capture() Stack {
+	const skipped = 4 // runtime.Callers, capture, its caller in this package, and the function that asks
 	counters := make([]uintptr, 64)
-	n := runtime.Callers(3, counters)
+	n := runtime.Callers(skipped, counters)
 	for n == len(counters) {
 		counters = make([]uintptr, 4*n)
-		n = runtime.Callers(3, counters)
+		n = runtime.Callers(skipped, counters)
 	}
-	all = make([]runtime.Frame, 0, n)
-	for frames, more := runtime.CallersFrames(counters[:n]), n > 0; more; {
+	return counters[:n]
+}
+
+// Frames returns the functions, innermost first.
+func (s Stack) Frames() []runtime.Frame {
+	all := make([]runtime.Frame, 0, len(s))
+	for frames, more := runtime.CallersFrames(s), len(s) > 0; more; {
 		var frame runtime.Frame
 		frame, more = frames.Next()
 		all = append(all, frame)
