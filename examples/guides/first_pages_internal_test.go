@@ -108,7 +108,7 @@ func TestAMailIsSentOnceAlthoughItsHandlerRunsTwice(t *testing.T) {
 	require.EqualValues(t, 1, mails.Load())
 }
 
-// The manual has this table, in docs/guides/handle-once.md#publish-from-a-handler.
+// The manual has this rule, in docs/guides/handle-once.md#publish-from-a-handler.
 func TestWhatAFollowUpInherits(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{})
 	router := message.NewDefaultRouter(nil)
