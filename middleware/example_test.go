@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -90,6 +91,31 @@ func ExampleDedup() {
 	_ = db.QueryRow("select count(*) from payment").Scan(&payments)
 	fmt.Println("deliveries: 3, payments:", payments)
 	// Output: deliveries: 3, payments: 1
+}
+
+// A returned message passes a decorator in its handler's transaction. With a pipeline, use its Middleware and its Publisher instead.
+func ExampleReturnThrough() {
+	db, drop := exampleDatabase()
+	defer drop()
+	events, _ := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	sign := message.MessageTransformPublisherDecorator(func(msg *message.Message) { msg.Metadata.Set("signed_by", "billing") })
+	publisher, _ := sign(events)
+	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	router, _ := message.NewRouter(message.RouterConfig{}, nil)
+	router.AddMiddleware(middleware.Dedup{DB: db}.Middleware)
+	bill := router.AddHandler("bill", "orders", pubsub, "invoices", publisher, func(*message.Message) ([]*message.Message, error) {
+		return []*message.Message{message.NewMessage("invoice-1", []byte("invoice"))}, nil
+	})
+
+	bill.AddMiddleware(middleware.ReturnThrough(publisher)) // this one
+
+	stop := start(router)
+	_ = pubsub.Publish("orders", event.New("order.paid", nil))
+	stop()
+	var signer string
+	_ = db.QueryRow("select metadata ->> 'signed_by' from millrace.outbox").Scan(&signer)
+	fmt.Println("signed by", signer)
+	// Output: signed by billing
 }
 
 // A handler that keeps failing ends as a dead letter, which is replayed after the handler is fixed.
