@@ -98,6 +98,7 @@ type exampleT struct {
 
 func (*exampleT) Name() string                   { return "example" }
 func (*exampleT) Helper()                        {}
+func (*exampleT) Failed() bool                   { return false }
 func (*exampleT) Logf(string, ...any)            {}
 func (*exampleT) Errorf(format string, a ...any) { log.Panicf(format, a...) }
 func (*exampleT) FailNow()                       { log.Panic("the example failed") }
