@@ -186,7 +186,7 @@ func (r *run) onMiddleware() testkit.Component {
 	require.NoError(r.t, err)
 	rt, handler := r.ownRouter(), r.routed()
 	r.outbox = p.Outbox()
-	rt.AddMiddleware(p.Middleware)
+	rt.AddMiddleware(p.Middleware, middleware.ReturnThrough(r.outbox))
 	rt.AddMiddleware(r.innerMiddleware()...)
 	rt.AddHandler(r.name+"-handler", r.topic, events, r.followUpTopic(), r.outbox,
 		func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) })
