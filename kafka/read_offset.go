@@ -22,7 +22,7 @@ type PartitionStats struct {
 	Partition  int32
 	Partitions int // partition count of the topic
 
-	// End is the offset after the last readable record. It stops at the first open transaction.
+	// End is the offset after the partition's last record, its high watermark.
 	End int64
 
 	// Committed is the group's committed offset, as far as this member knows. It is -1 if nothing is committed or there is no
@@ -35,6 +35,10 @@ type PartitionStats struct {
 
 	// Lag is End minus Handled. It includes handled records that follow an unhandled record.
 	Lag int64
+
+	// BehindTransaction is the part of Lag that a consumer cannot read yet: the offsets from the first record of a producer's open Kafka
+	// transaction on.
+	BehindTransaction int64
 
 	// InFlight counts the records in memory that are being handled or wait for an earlier record of their key. InFlightBytes is
 	// the size of their keys, values and headers.
@@ -126,7 +130,11 @@ func (s *groupSubscription) setCommitted(number int32, committed int64) {
 // stats combines the brokers' end offsets with the state in memory.
 func (s *groupSubscription) stats(ctx context.Context) ([]PartitionStats, error) {
 	admin := kadm.NewClient(s.client)
-	listed, err := admin.ListCommittedOffsets(ctx, s.topic)
+	listed, err := admin.ListEndOffsets(ctx, s.topic)
+	if err != nil {
+		return nil, err
+	}
+	stable, err := admin.ListCommittedOffsets(ctx, s.topic) // asked second, so only an open transaction makes one lower than its end
 	if err != nil {
 		return nil, err
 	}
@@ -138,20 +146,19 @@ func (s *groupSubscription) stats(ctx context.Context) ([]PartitionStats, error)
 	for number, held := range s.stored.heldBack() {
 		if end, ok := listed[s.topic][number]; ok && s.readOffsets[number] == nil {
 			held.Topic, held.Partition, held.Partitions = s.topic, number, len(listed[s.topic])
-			held.End = max(end.Offset, held.Handled)
-			held.Lag = held.End - held.Handled
+			held.setLag(end, stable)
 			all = append(all, held)
 		}
 	}
 	for number, at := range s.readOffsets {
 		end, ok := listed[s.topic][number]
-		if !ok || end.Err != nil {
+		if end.Err = cmp.Or(end.Err, stable[s.topic][number].Err); !ok || end.Err != nil {
 			errs = append(errs, fmt.Errorf("end of partition %d: %w", number, cmp.Or(end.Err, error(kerr.UnknownTopicOrPartition))))
 			continue
 		}
 		stats := PartitionStats{
 			Topic: s.topic, Partition: number, Partitions: len(listed[s.topic]),
-			End: end.Offset, Committed: at.committed, Handled: max(0, at.next),
+			Committed: at.committed, Handled: max(0, at.next),
 		}
 		if c, ok := committed[number]; ok {
 			stats.Committed = max(stats.Committed, c.Offset)
@@ -165,9 +172,16 @@ func (s *groupSubscription) stats(ctx context.Context) ([]PartitionStats, error)
 		if stats.InFlight > 0 {
 			stats.BusyUntil = s.activity.BusyUntil(s.topic, number)
 		}
-		stats.End = max(stats.End, stats.Handled) // more may have been read since the brokers answered
-		stats.Lag = stats.End - stats.Handled
+		stats.setLag(end, stable)
 		all = append(all, stats)
 	}
 	return all, errors.Join(errs...)
+}
+
+func (s *PartitionStats) setLag(end kadm.ListedOffset, stable kadm.ListedOffsets) {
+	s.End = max(end.Offset, s.Handled) // more may have been read since the brokers answered
+	s.Lag = s.End - s.Handled
+	if at, ok := stable.Lookup(s.Topic, s.Partition); ok && at.Err == nil {
+		s.BehindTransaction = min(max(end.Offset-at.Offset, 0), s.Lag)
+	}
 }

@@ -19,18 +19,22 @@ import (
 // listTimeout limits one request for the offsets of a topic.
 const listTimeout = 10 * time.Second
 
-// ends holds each partition's first offset, its end offset and the offset that StartAt chooses. A partition is missing if its
+// ends holds each partition's first offset, its high watermark and the offset that StartAt chooses. A partition is missing if its
 // leader did not answer.
 type ends struct{ first, end, chosen map[int32]int64 }
 
-// open starts consuming. With StartNewest it first notes the end offsets, so that only the records before them are skipped.
+// open starts consuming. With StartNewest it first notes the stable offsets, so that only the records before them are skipped.
 func (s *groupSubscription) open(ctx context.Context) {
 	if s.config.Start == StartNewest || s.config.ConsumerGroup == "" {
 		var now ends
+		var newest map[int32]int64
 		err := backoff.Retry(ctx, func() (bool, error) {
 			var err error
-			if now, err = s.listEnds(ctx, true); err == nil && s.config.ConsumerGroup != "" {
-				err = s.lowerToSubscribe(ctx, now.end)
+			if now, err = s.listEnds(ctx, true); err == nil {
+				newest, err = s.lowerToStable(ctx, now.end)
+			}
+			if err == nil && s.config.ConsumerGroup != "" {
+				err = s.lowerToSubscribe(ctx, newest)
 			}
 			if err != nil && ctx.Err() == nil {
 				if lasted, due := s.reads.add(joining{}, err); due {
@@ -45,7 +49,7 @@ func (s *groupSubscription) open(ctx context.Context) {
 		}
 		s.reads.remove(joining{})
 		s.mu.Lock()
-		s.newest = now.end
+		s.newest = newest
 		s.mu.Unlock()
 		if s.config.ConsumerGroup == "" {
 			s.assign(now)
@@ -55,6 +59,21 @@ func (s *groupSubscription) open(ctx context.Context) {
 	if s.awaitOwnCommits(ctx, false) {
 		s.client.AddConsumeTopics(s.topic)
 	}
+}
+
+// lowerToStable returns end offsets that lie before each open transaction. Its records do not exist for a consumer yet, and a later start
+// would deliver only a part of them.
+func (s *groupSubscription) lowerToStable(ctx context.Context, end map[int32]int64) (map[int32]int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	stable, err := s.listed(true)(kadm.NewClient(s.client).ListCommittedOffsets(ctx, s.topic))
+	lowered := maps.Clone(end)
+	for number, offset := range stable {
+		if known, ok := end[number]; ok {
+			lowered[number] = min(known, offset)
+		}
+	}
+	return lowered, err
 }
 
 // lowerToSubscribe moves end offsets back to the first record that was written after Subscribe, because the brokers may have answered

@@ -20,7 +20,7 @@ type StartPosition string
 const (
 	// StartOldest reads all existing records. It is the default, so a group that starts late skips nothing.
 	StartOldest StartPosition = "oldest"
-	// StartNewest skips all existing records.
+	// StartNewest skips all existing records. If a producer has an open Kafka transaction, reading starts at its first record.
 	StartNewest StartPosition = "newest"
 )
 

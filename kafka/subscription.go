@@ -23,6 +23,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/keyqueue"
+	"github.com/millrace-go/millrace/internal/transport/records"
 	"github.com/millrace-go/millrace/kafka/internal/contact"
 )
 
@@ -67,7 +68,7 @@ type groupSubscription struct {
 	mu          sync.Mutex
 	id          [16]byte // Kafka's id of the topic, as of the latest fetch
 	subscribed  time.Time
-	newest      map[int32]int64               // end offsets when the subscription began
+	newest      map[int32]int64               // stable offsets when the subscription began
 	initial     map[int32]int64               // the starting offsets that OffsetStore.LoadOffsets gets; the map is replaced, never changed
 	partitions  map[int32]*keyqueue.Partition // assigned partitions that have returned records
 	readOffsets map[int32]*readOffset         // all assigned partitions
@@ -115,9 +116,8 @@ func newSubscription(of *Subscriber, topic string, consumer transport.Consumer) 
 		kgo.FetchMaxPartitionBytes(min(fetched, 1<<20)),
 		kgo.MetadataMinAge(min(config.MetadataMaxAge, 5*time.Second)),
 		kgo.MetadataMaxAge(config.MetadataMaxAge),
-		kgo.KeepControlRecords(), // a transaction marker has an offset, and commits must move past it
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	)
+	options = append(options, records.Committed()...)
 	if config.ConsumerGroup != "" {
 		options = append(options,
 			kgo.ConsumerGroup(config.ConsumerGroup),

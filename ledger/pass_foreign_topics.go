@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 //go:embed sql/inputs.sql
@@ -189,7 +190,7 @@ func (r *run) dense(ctx context.Context, of TopicReport) (bool, error) {
 		return false, nil
 	}
 	sample, plain := p.wanted.size(), int64(0)
-	err := r.readPartitions(ctx, map[string]*partition{p.name: p}, kgo.ReadUncommitted(), func(_ *partition, k *kgo.Record) {
+	err := r.readPartitions(ctx, map[string]*partition{p.name: p}, records.Written(), func(_ *partition, k *kgo.Record) {
 		if !k.Attrs.IsTransactional() {
 			plain++
 		}

@@ -44,9 +44,9 @@ func (p *partition) want(offsets spans) bool {
 }
 
 // readPartitions reads the wanted offsets of the open partitions at the same time. It gives each record to keep, and calls page
-// after at most PageSize records.
+// after at most PageSize records. view is records.Committed or records.Written.
 func (r *run) readPartitions(
-	ctx context.Context, open map[string]*partition, level kgo.IsolationLevel, keep func(*partition, *kgo.Record), page func(touched []*partition) error,
+	ctx context.Context, open map[string]*partition, view []kgo.Opt, keep func(*partition, *kgo.Record), page func(touched []*partition) error,
 ) error {
 	from := map[string]map[int32]kgo.Offset{}
 	for _, p := range open {
@@ -55,9 +55,8 @@ func (r *run) readPartitions(
 		}
 		from[p.Topic][p.Partition] = kgo.NewOffset().At(p.Next)
 	}
-	// Control records are kept because a transaction marker may be the last record of a partition.
-	client, err := r.config.Connection.NewClient(r.logger, kgo.ConsumePartitions(from), kgo.KeepControlRecords(), kgo.FetchIsolationLevel(level),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(fetchBytes/4), kgo.MaxConcurrentFetches(2))
+	client, err := r.config.Connection.NewClient(r.logger, append(view, kgo.ConsumePartitions(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxPartitionBytes(fetchBytes/4), kgo.MaxConcurrentFetches(2))...)
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 var (
@@ -240,7 +241,7 @@ func (r *run) decided(ctx context.Context, admin *ask.Admin, topic string) (id s
 	if partitions, err = r.partitions(ctx, []string{topic}); err != nil || len(partitions) == 0 {
 		return "", nil, err
 	}
-	stable, err := admin.ListCommittedOffsets(ctx, topic)
+	stable, err := admin.ListStableOffsets(ctx, topic)
 	if err == nil {
 		err = stable.Error()
 	}
@@ -312,7 +313,7 @@ func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer,
 
 // readHoles reads the holes of each partition, and returns the number of records. A hole may hold no record,
 // because of compaction or a transaction, or a copy of an event that has its row under another offset.
-func (r *run) readHoles(ctx context.Context, trails []*trail) (records int64, err error) {
+func (r *run) readHoles(ctx context.Context, trails []*trail) (read int64, err error) {
 	open, readers, holes := map[string]*partition{}, map[int32][]*trail{}, map[int32][]span{}
 	for _, t := range trails {
 		if own := t.holes(); len(own) > 0 {
@@ -329,12 +330,12 @@ func (r *run) readHoles(ctx context.Context, trails []*trail) (records int64, er
 		return 0, nil
 	}
 	keep := func(_ *partition, k *kgo.Record) {
-		records++
+		read++
 		for _, t := range readers[k.Partition] {
 			t.note(k)
 		}
 	}
-	err = r.readPartitions(ctx, open, kgo.ReadCommitted(), keep, func([]*partition) error {
+	err = r.readPartitions(ctx, open, records.Committed(), keep, func([]*partition) error {
 		for _, t := range trails {
 			if len(t.doubtful) == 0 {
 				continue
@@ -347,5 +348,5 @@ func (r *run) readHoles(ctx context.Context, trails []*trail) (records int64, er
 		}
 		return nil
 	})
-	return records, err
+	return read, err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 var (
@@ -63,6 +64,8 @@ type record struct {
 	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
 	original          string // the event that the record is a poison copy of
 	named             bool   // it matches one of Config.Producers
+	transactional     bool
+	aborted           bool // it counts only for a seal
 }
 
 // passTopic reads the offsets of the run's scope, in all partitions at the same time.
@@ -118,15 +121,18 @@ func (r *run) passTopic(ctx context.Context) error {
 }
 
 func (r *run) readRecords(ctx context.Context, open map[string]*partition, page func([]record, []*partition) error) error {
-	var records []record
+	var read []record
 	keep := func(p *partition, k *kgo.Record) {
 		rec := newRecord(p, k)
 		rec.named = producers(r.config.Producers).wrote(k)
-		records = append(records, rec)
+		read = append(read, rec)
 	}
-	return r.readPartitions(ctx, open, kgo.ReadUncommitted(), keep, func(touched []*partition) error {
-		defer func() { records = records[:0] }()
-		return page(records, touched)
+	return r.readPartitions(ctx, open, records.Written(), keep, func(touched []*partition) error {
+		defer func() { read = read[:0] }()
+		if err := r.markAborted(ctx, read); err != nil {
+			return err
+		}
+		return page(read, touched)
 	})
 }
 
@@ -142,7 +148,7 @@ func (r *run) follow(records []record) error {
 				return doubt("partition " + rec.in.name + " was truncated")
 			}
 		}
-		if rec.offset >= then.End {
+		if rec.offset >= then.End && !rec.aborted {
 			rec.in.Fresh++
 		}
 		if i == len(records)-1 || records[i+1].in != rec.in {
@@ -191,7 +197,7 @@ func (r *run) readEarlier(ctx context.Context, missing []missingEvent) (recorded
 		return read, nil
 	}
 	err := r.readRecords(ctx, open, func(records []record, _ []*partition) error {
-		for _, rec := range records {
+		for _, rec := range withoutAborted(records) {
 			read[topicEvent{rec.in.Topic, rec.eventID}], read[topicEvent{rec.in.Topic, rec.adoptedRow}] = true, true
 		}
 		return r.lookUp(ctx, records, nil)
@@ -210,6 +216,7 @@ func newRecord(p *partition, k *kgo.Record) record {
 	if version, err := strconv.ParseInt(headerOf(k, event.AggregateVersionKey), 10, 64); err == nil && version > 0 {
 		rec.aggregateType, rec.id, rec.version = headerOf(k, event.AggregateTypeKey), headerOf(k, event.AggregateIDKey), version
 	}
+	rec.transactional = k.Attrs.IsTransactional()
 	rec.eventType, rec.adoptedRow = headerOf(k, event.TypeKey), headerOf(k, "adopted_row")
 	rec.original = header.OriginalOf(rec.eventID, func(key string) string { return headerOf(k, key) })
 	return rec
@@ -241,7 +248,7 @@ func (r *run) lookUp(ctx context.Context, records []record, touched []*partition
 	if len(records) == 0 && len(touched) == 0 {
 		return nil
 	}
-	positions, others, err := r.match(ctx, records)
+	positions, others, err := r.match(ctx, withoutAborted(records))
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ type SubscriberCollector struct {
 
 	lost                                     *prometheus.CounterVec
 	lag, oldest, inFlight, bytes, from, upto *prometheus.Desc
-	reread, foreign                          *prometheus.Desc
+	reread, foreign, transaction             *prometheus.Desc
 	stalled, measured, joining, wait         *prometheus.Desc
 }
 
@@ -104,18 +104,19 @@ func NewSubscriberCollector(config SubscriberConfig) (*SubscriberCollector, erro
 		lost: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "millrace_consumer_lost_records_total", Help: "Records that were deleted before they were read.",
 		}, labels),
-		lag:      name("lag", "Records that are not handled, or come after one that is not."),
-		oldest:   name("oldest_unfinished_seconds", "Age of the oldest record in memory that is not handled; 0 without any."),
-		stalled:  name("stalled_seconds", "For how long scrapes have found records waiting at the same place, without a good reason."),
-		measured: scrape.Desc("consumer_measured", "1 if the broker answered all questions of this scrape about the consumer.", "consumer"),
-		joining:  scrape.Desc("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
-		wait:     longestWait("memory"),
-		reread:   name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
-		foreign:  name("foreign_offset", "1 if the partition was assigned at an offset that a consumer of another database committed."),
-		inFlight: name("in_flight", "Records in the hands of handlers or waiting behind their key."),
-		bytes:    name("in_flight_bytes", "Bytes of the records in flight."),
-		from:     name("lost_from_offset", "First offset of the range that was lost last."),
-		upto:     name("lost_to_offset", "First offset behind the range that was lost last."),
+		lag:         name("lag", "Records that are not handled, or come after one that is not."),
+		oldest:      name("oldest_unfinished_seconds", "Age of the oldest record in memory that is not handled; 0 without any."),
+		stalled:     name("stalled_seconds", "For how long scrapes have found records waiting at the same place, without a good reason."),
+		measured:    scrape.Desc("consumer_measured", "1 if the broker answered all questions of this scrape about the consumer.", "consumer"),
+		joining:     scrape.Desc("consumer_joining_seconds", "For how long the consumer has waited to join its group; 0 for a member.", "consumer", "topic"),
+		wait:        longestWait("memory"),
+		reread:      name("reread_records", "Records that are read again since the partition was assigned, because the database had lost their effects."),
+		foreign:     name("foreign_offset", "1 if the partition was assigned at an offset that a consumer of another database committed."),
+		transaction: name("behind_transaction_records", "Records of the lag that wait for a producer's open Kafka transaction."),
+		inFlight:    name("in_flight", "Records in the hands of handlers or waiting behind their key."),
+		bytes:       name("in_flight_bytes", "Bytes of the records in flight."),
+		from:        name("lost_from_offset", "First offset of the range that was lost last."),
+		upto:        name("lost_to_offset", "First offset behind the range that was lost last."),
 	}, nil
 }
 
@@ -151,7 +152,7 @@ func (c *SubscriberCollector) label(partition int32, partitions int) string {
 // Describe implements prometheus.Collector.
 func (c *SubscriberCollector) Describe(out chan<- *prometheus.Desc) {
 	c.lost.Describe(out)
-	scrape.DescribeAll(out, c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.wait)
+	scrape.DescribeAll(out, c.lag, c.oldest, c.inFlight, c.bytes, c.from, c.upto, c.stalled, c.measured, c.joining, c.reread, c.foreign, c.transaction, c.wait)
 }
 
 // Collect reads the subscribers' statistics and sends them as metrics.
@@ -180,6 +181,9 @@ func (c *SubscriberCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(c.bytes, float64(sum.InFlightBytes), key)
 		if sum.Reread > 0 {
 			gauge(c.reread, float64(sum.Reread), key)
+		}
+		if sum.BehindTransaction > 0 {
+			gauge(c.transaction, float64(sum.BehindTransaction), key)
 		}
 		if sum.Foreign {
 			gauge(c.foreign, 1, key)
@@ -220,6 +224,7 @@ func (c *SubscriberCollector) ask(gauge scrape.Gauge) map[series]progress {
 				sum := sums[key]
 				sum.stalled = max(sum.stalled, stalled[i])
 				sum.Lag += p.Lag
+				sum.BehindTransaction += p.BehindTransaction
 				sum.Reread += p.Reread
 				sum.Foreign = sum.Foreign || p.Foreign
 				sum.OldestUnfinished = max(sum.OldestUnfinished, p.OldestUnfinished)
@@ -245,7 +250,7 @@ func (c *SubscriberCollector) stalledFor(consumer string, answer []kafka.Partiti
 	now := time.Now()
 	standing, stalled := map[place]time.Time{}, make([]time.Duration, len(answer))
 	for i, p := range answer {
-		if p.Lag > 0 {
+		if p.Lag > p.BehindTransaction {
 			at := place{p.Topic, p.Partition, p.Handled}
 			standing[at] = cmp.Or(c.standing[consumer][at], now)
 			stalled[i] = min(now.Sub(standing[at]), now.Sub(p.BusyUntil))

@@ -124,7 +124,7 @@ func (s *standstills) check(consumer string, stats []kafka.PartitionStats, now t
 		foreign, why := p.Foreign && p.Handled == p.Start, ""
 		if foreign {
 			why = ", and a consumer of another database committed that offset, or this database was dropped and created again"
-		} else if p.Lag <= 0 {
+		} else if p.Lag <= p.BehindTransaction {
 			continue
 		}
 		at := offset{p.Topic, p.Partition, p.Handled}

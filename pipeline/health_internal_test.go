@@ -25,3 +25,13 @@ func TestHealthNamesALongRereadAndAForeignOffsetUntilTheyArePassed(t *testing.T)
 	require.ErrorContains(t, err, "another database")
 	require.NoError(t, check(40*time.Second, 150, 8))
 }
+
+func TestAWaitForAnOpenTransactionIsHealthy(t *testing.T) {
+	var s standstills
+	began := time.Now()
+	for lag, healthy := range map[int64]bool{20: true, 21: false} {
+		stats := []kafka.PartitionStats{{Handled: lag, Lag: lag, BehindTransaction: 20}}
+		require.NoError(t, s.check("books", stats, began))
+		require.Equal(t, healthy, s.check("books", stats, began.Add(time.Minute)) == nil)
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -70,9 +71,8 @@ func (t *topics) follow(ctx context.Context, since map[string]time.Time) {
 
 func (t *topics) start(ctx context.Context, topic string, from time.Time) (err error) {
 	if t.client == nil {
-		// The last offset of a partition can be a transaction's marker, which the client would otherwise hide.
-		t.client, err = t.connection.NewClient(t.logger, kgo.KeepControlRecords(), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-			kgo.FetchMaxWait(linger), kgo.FetchMaxBytes(8<<20), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{}))
+		t.client, err = t.connection.NewClient(t.logger, records.Committed(kgo.FetchMaxWait(linger), kgo.FetchMaxBytes(8<<20),
+			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{}))...)
 		if err != nil {
 			return err
 		}
@@ -132,6 +132,7 @@ func (t *topics) recount(ctx context.Context) (grown map[string]int32) {
 	return grown
 }
 
+// ends returns the high watermarks, so that an event behind an open transaction does not count as lost.
 func (t *topics) ends(ctx context.Context, topic string) (map[int32]int64, error) {
 	listed, err := ask.Kafka(t.client).ListEndOffsets(ctx, topic)
 	return offsetsOf(topic, listed, err)

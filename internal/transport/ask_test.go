@@ -47,7 +47,7 @@ func requireAnswers(t *testing.T, admin func() *ask.Admin) {
 	require.EqualValues(t, 7, committed["orders"][0].At)
 	require.NoError(t, admin().FetchManyOffsets(t.Context(), "mail").Error())
 	described, err := admin().DescribeGroups(t.Context(), "mail")
-	require.NoError(t, errors.Join(err, described.Error()))
+	require.NoError(t, errors.Join(err, described["mail"].Err))
 	groups, err := admin().ListGroups(t.Context())
 	require.NoError(t, err)
 	require.Contains(t, groups, "mail")

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 const (
@@ -48,8 +49,8 @@ func readTail(ctx context.Context, model *kgo.Client, topic string, commits map[
 	if len(last) == 0 {
 		return t, nil
 	}
-	// A partition can end with the marker of a transaction.
-	options := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}), kgo.KeepControlRecords()}
+	// An event behind an open transaction is unread too.
+	options := records.Written(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}))
 	client, err := kgo.NewClient(slices.Concat(model.Opts(), options)...)
 	if err != nil {
 		return tail{}, err

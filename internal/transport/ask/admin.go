@@ -37,8 +37,8 @@ func (a *Admin) ListEndOffsets(ctx context.Context, topics ...string) (kadm.List
 	return repeated(ctx, a, ofPartitions, func() (kadm.ListedOffsets, error) { return a.once.ListEndOffsets(ctx, topics...) })
 }
 
-// ListCommittedOffsets returns each partition's last stable offset.
-func (a *Admin) ListCommittedOffsets(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+// ListStableOffsets returns the first offset of each partition's oldest open transaction, or else its high watermark.
+func (a *Admin) ListStableOffsets(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 	return repeated(ctx, a, ofPartitions, func() (kadm.ListedOffsets, error) { return a.once.ListCommittedOffsets(ctx, topics...) })
 }
 
@@ -50,11 +50,6 @@ func (a *Admin) ListOffsetsAfterMilli(ctx context.Context, milli int64, topics .
 // ListGroups lists the groups of all brokers.
 func (a *Admin) ListGroups(ctx context.Context) (kadm.ListedGroups, error) {
 	return repeated(ctx, a, nil, func() (kadm.ListedGroups, error) { return a.once.ListGroups(ctx) })
-}
-
-// DescribeGroups returns the groups' states and members.
-func (a *Admin) DescribeGroups(ctx context.Context, groups ...string) (kadm.DescribedGroups, error) {
-	return repeated(ctx, a, ofGroups, func() (kadm.DescribedGroups, error) { return a.once.DescribeGroups(ctx, groups...) })
 }
 
 // FetchOffsets returns a group's committed offsets.
@@ -95,12 +90,5 @@ func ofTopics(topics kadm.TopicDetails) (errs []error) {
 
 func ofPartitions(offsets kadm.ListedOffsets) (errs []error) {
 	offsets.Each(func(offset kadm.ListedOffset) { errs = append(errs, offset.Err) })
-	return errs
-}
-
-func ofGroups(groups kadm.DescribedGroups) (errs []error) {
-	for _, group := range groups {
-		errs = append(errs, group.Err)
-	}
 	return errs
 }

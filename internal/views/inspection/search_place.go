@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/views/records"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 // ErrPlace means that a search cannot continue at the place that it was given.

@@ -19,7 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/internal/views/records"
+	"github.com/millrace-go/millrace/internal/transport/records"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -162,7 +162,7 @@ func (w *topicWalk) begin(ctx context.Context, names []string) error {
 		asking, cancel := patient(ctx, cmp.Or(w.patience, kafkaPatience))
 		defer cancel()
 		var refused map[string]error
-		w.unread, refused, failure = records.Spans(asking, w.Kafka, names, w.Filter.Since, w.Filter.Until)
+		w.unread, refused, failure = records.Spans(asking, w.Kafka.Options(nil), names, w.Filter.Since, w.Filter.Until)
 		maps.Copy(w.found.Unsearched, refused)
 	}
 	if ctx.Err() != nil {
@@ -227,13 +227,14 @@ func (w *topicWalk) step(ctx context.Context) error {
 	defer cancel()
 	var matches []match
 	began := time.Now()
-	err := records.Read(reading, w.Kafka, spans, func(r *kgo.Record) {
+	err := records.Reader{Options: w.Kafka.Options(nil)}.Read(reading, spans, func(r *kgo.Record) error {
 		if p := (records.Partition{Topic: r.Topic, Number: r.Partition}); first[p].IsZero() {
 			first[p] = r.Timestamp
 		}
 		if m, ok := w.match(r); ok {
 			matches = append(matches, m)
 		}
+		return nil
 	})
 	refusal, isRefused := errors.AsType[*records.TopicError](err)
 	switch {

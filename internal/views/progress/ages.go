@@ -2,12 +2,15 @@ package progress
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 // TopicPartition names a partition.
@@ -16,27 +19,42 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// FirstTimes returns the timestamp of the first uncommitted record of each partition. It leaves out partitions that have no such
-// record, and partitions that it could not read before ctx ended. It opens a client with the options of model.
+// FirstTimes returns the timestamp of the first waiting record of each partition: the next one that a consumer gets, or else the first of
+// an open transaction. It leaves out partitions that have no such record, and partitions that it could not read before ctx ended. It
+// opens clients with the options of model.
 func FirstTimes(ctx context.Context, model *kgo.Client, partitions []Partition) (map[TopicPartition]time.Time, error) {
+	times, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Written()), partitions, func(p Partition) records.Span {
+		return records.Span{First: max(p.Next(), p.Stable()), Below: p.End}
+	})
+	if err != nil {
+		return nil, err
+	}
+	readable, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Committed()), partitions, func(p Partition) records.Span {
+		return records.Span{First: p.Next(), Below: p.Stable()}
+	})
+	maps.Copy(times, readable)
+	return times, err
+}
+
+func firstTimes(ctx context.Context, options []kgo.Opt, partitions []Partition, spanOf func(Partition) records.Span) (map[TopicPartition]time.Time, error) {
 	from, open := map[string]map[int32]kgo.Offset{}, map[TopicPartition]int64{}
 	for _, p := range partitions {
-		if p.Lag() == 0 {
+		span := spanOf(p)
+		if span.First >= span.Below {
 			continue
 		}
 		if from[p.Topic] == nil {
 			from[p.Topic] = map[int32]kgo.Offset{}
 		}
-		from[p.Topic][p.Partition] = kgo.NewOffset().At(p.Next())
-		open[TopicPartition{p.Topic, p.Partition}] = p.End
+		from[p.Topic][p.Partition] = kgo.NewOffset().At(span.First)
+		open[TopicPartition{p.Topic, p.Partition}] = span.Below
 	}
 	times := map[TopicPartition]time.Time{}
 	if len(open) == 0 {
 		return times, nil
 	}
-	// One batch for each partition is enough. Transaction markers are read too, because a partition may hold nothing else.
-	options := []kgo.Opt{kgo.ConsumePartitions(from), kgo.FetchMaxPartitionBytes(1024), kgo.KeepControlRecords()}
-	client, err := kgo.NewClient(slices.Concat(model.Opts(), options)...)
+	// One batch for each partition is enough.
+	client, err := kgo.NewClient(append(options, kgo.ConsumePartitions(from), kgo.FetchMaxPartitionBytes(1024))...)
 	if err != nil {
 		return nil, err
 	}

@@ -83,7 +83,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	if err != nil {
 		errs = append(errs, fmt.Errorf("describe groups: %w", err))
 	}
-	starts, ends, err := bothEnds(ctx, admin, distinct(known, func(c Consumer) string { return c.Topic }))
+	bounds, err := readBounds(ctx, admin, distinct(known, func(c Consumer) string { return c.Topic }))
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +92,8 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 		if group.Err != nil {
 			errs = append(errs, fmt.Errorf("describe group %s: %w", c.Name, group.Err))
 		}
-		c.Members, c.Group = members(group, c.Topic), Members{groups}
-		c.Partitions = progress(kadm.OffsetResponses{c.Topic: committed[c.Name].Fetched[c.Topic]}, starts, ends)
+		c.Members, c.Group = group.Readers(c.Topic), Members{groups}
+		c.Partitions = progress(kadm.OffsetResponses{c.Topic: committed[c.Name].Fetched[c.Topic]}, bounds)
 		if described && group.Err == nil && len(c.Partitions) > 0 {
 			all = append(all, c)
 		}
@@ -124,18 +124,8 @@ func distinct(consumers []Consumer, of func(Consumer) string) []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// members counts the members that read a topic. During a rebalance Kafka shows no subscriptions, so each member counts.
-func members(group kadm.DescribedGroup, topic string) (n int) {
-	for _, member := range group.Members {
-		if joined, ok := member.Join.AsConsumer(); !ok || len(joined.Topics) == 0 || slices.Contains(joined.Topics, topic) {
-			n++
-		}
-	}
-	return n
-}
-
 // Members tells which topics the members of some groups read.
-type Members struct{ groups kadm.DescribedGroups }
+type Members struct{ groups map[string]ask.Group }
 
 // MembersOf describes the groups.
 func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members, error) {
@@ -154,9 +144,9 @@ func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members
 }
 
 // Read reports whether a member of the group reads the topic.
-func (m Members) Read(group, topic string) bool { return members(m.groups[group], topic) > 0 }
+func (m Members) Read(group, topic string) bool { return m.groups[group].Readers(topic) > 0 }
 
 // Ignore reports whether a group has members, and none of them reads the topic.
 func (m Members) Ignore(group, topic string) bool {
-	return len(m.groups[group].Members) > 0 && members(m.groups[group], topic) == 0
+	return len(m.groups[group].Members) > 0 && m.groups[group].Readers(topic) == 0
 }

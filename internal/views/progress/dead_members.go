@@ -25,7 +25,7 @@ func (m Members) Dead(group, topic string, heartbeats []Heartbeats) bool {
 		return false // the members' topics are unknown
 	}
 	return slices.ContainsFunc(heartbeats, func(h Heartbeats) bool {
-		return h.consumer == group && h.topic == topic && h.silent > 0 && members(m.groups[group], topic) > h.heard
+		return h.consumer == group && h.topic == topic && h.silent > 0 && m.groups[group].Readers(topic) > h.heard
 	})
 }
 

@@ -29,7 +29,7 @@ func MissingGroups(ctx context.Context, client *kgo.Client, uncommitted []Consum
 	if err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) { // a group that is closed to this login cannot be found either
 		return nil, fmt.Errorf("describe groups: %w", err)
 	}
-	uncommitted = slices.DeleteFunc(uncommitted, func(c Consumer) bool { return members(groups[c.Name], c.Topic) > 0 })
+	uncommitted = slices.DeleteFunc(uncommitted, func(c Consumer) bool { return groups[c.Name].Readers(c.Topic) > 0 })
 	// One topic that is closed to this login would fail a request for several.
 	for _, topic := range distinct(uncommitted, func(c Consumer) string { return c.Topic }) {
 		listed, err := admin.ListTopics(ctx, topic)

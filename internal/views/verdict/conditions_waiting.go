@@ -66,6 +66,9 @@ func (f *Facts) judgeWaits() Result {
 	for _, w := range waits {
 		if w.Late() && w.Parked+w.Blocked == 0 {
 			title := fmt.Sprintf("consumer %s has an unread event of topic %s that is %s old", w.Consumer, w.Topic, w.Oldest.Round(time.Second))
+			if w.Transaction != "" {
+				title += ", and " + w.Transaction
+			}
 			return Result{title + ". See: millrace lag", []Concern{{Tone: "warn", Title: title}}}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"database/sql"
 	_ "embed"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,8 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/outboxrouter"
 	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -87,7 +90,8 @@ func (t *Topic) Wanted() (events int64) {
 	return events
 }
 
-// Walk gives the events to visit, one fetch at a time. It leaves out an event whose record is gone, or whose offset has another record.
+// Walk gives the events to visit, one fetch at a time. It leaves out an event whose record is gone or aborted, or whose offset has
+// another record.
 func (t *Topic) Walk(ctx context.Context, visit func([]Event) error) error {
 	for _, partition := range slices.Sorted(maps.Keys(t.rows)) {
 		if err := t.walk(ctx, partition, visit); err != nil {
@@ -99,9 +103,8 @@ func (t *Topic) Walk(ctx context.Context, visit func([]Event) error) error {
 
 func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) error) error {
 	rows := t.rows[partition]
-	// After compaction, a transaction's marker may be the only record that shows that an offset has been passed.
-	client, err := t.Connection.NewClient(t.Logger, kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.Name: {partition: kgo.NewOffset().At(rows[0].Offset)}}))
+	client, err := t.Connection.NewClient(t.Logger, records.Committed(kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.Name: {partition: kgo.NewOffset().At(rows[0].Offset)}}))...)
 	if err != nil {
 		return err
 	}
@@ -111,7 +114,7 @@ func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) e
 		fetches := client.PollFetches(waiting)
 		cancel()
 		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("offset %d: %w", rows[0].Offset, err)
+			return fmt.Errorf("offset %d: %w", rows[0].Offset, errors.Join(err, t.openTransaction(ctx, client, partition, rows[0].Offset)))
 		}
 		var events []Event
 		var last int64
@@ -130,6 +133,15 @@ func (t *Topic) walk(ctx context.Context, partition int32, visit func([]Event) e
 		}
 	}
 	return nil
+}
+
+// openTransaction returns an error if the offset lies behind an open transaction. Only a consumer on another subscriber has a row there.
+func (t *Topic) openTransaction(ctx context.Context, client *kgo.Client, partition int32, offset int64) error {
+	stable, err := ask.Kafka(client).ListStableOffsets(ctx, t.Name)
+	if at, ok := stable.Lookup(t.Name, partition); ok && at.Err == nil && at.Offset <= offset {
+		return fmt.Errorf("%s: refill again when it has ended", records.Partition{Topic: t.Name, Number: partition}.OpenTransaction(at.Offset))
+	}
+	return err
 }
 
 // in returns the event in a record, and whether it is that of the row. A recreated topic or a mirror has other records at the same offsets.

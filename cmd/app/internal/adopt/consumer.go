@@ -62,11 +62,8 @@ func (j *job) readGroup(ctx context.Context, name string) (g group, err error) {
 	if err = errors.Join(err, described[name].Err); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return g, fmt.Errorf("group %s: %w", name, err)
 	}
-	for _, member := range described[name].Members {
-		joined, known := member.Join.AsConsumer() // unknown during a rebalance
-		g.members, g.millrace = true, described[name].Protocol == kgo.CooperativeStickyBalancer().ProtocolName()
-		g.reading = g.reading || !known || len(joined.Topics) == 0 || slices.Contains(joined.Topics, j.topics[0])
-	}
+	g.members, g.reading = len(described[name].Members) > 0, described[name].Readers(j.topics[0]) > 0
+	g.millrace = g.members && described[name].Balancer == kgo.CooperativeStickyBalancer().ProtocolName()
 	committed, err := j.admin.FetchOffsets(ctx, name)
 	for n, o := range committed[j.topics[0]] {
 		if o.At >= 0 {
@@ -141,6 +138,11 @@ func (j *job) examineConsumer(ctx context.Context, earlyf func(string, ...any)) 
 	m := &marking{job: j, next: old.next}
 	if err := m.run(ctx); err != nil {
 		return old, own, err
+	}
+	if old.reading { // the last import is still to come, or Millrace's consumer has taken over
+		m.reportOpen(earlyf)
+	} else {
+		m.reportOpen(j.report.problemf)
 	}
 	j.report.Pending, j.report.Importable, j.report.DeadLetters = m.missing+m.dead, m.missing+m.dead, m.dead
 	if m.mismatched > 0 {

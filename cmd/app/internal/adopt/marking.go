@@ -53,6 +53,7 @@ type marking struct {
 	own                       bool              // the old handler has a poison message
 	marks                     []mark
 	missing, mismatched, dead int64
+	hiding, open              []string // open transactions: those before a record that needs a row, and others that matter
 }
 
 // mark is the inbox row of a record that the old consumer has handled.
@@ -117,7 +118,7 @@ func (m *marking) run(ctx context.Context) error {
 	if err := m.reportOthers(ctx); err != nil {
 		return err
 	}
-	err := m.read(ctx, m.topics[0], nil, func(r *kgo.Record) error {
+	open, err := m.read(ctx, m.topics[0], nil, func(r *kgo.Record) error {
 		is := identityOf(r)
 		p, handled := poison[is], r.Offset < m.next[r.Partition]
 		if is.id == "" && len(m.twins) > 0 {
@@ -152,6 +153,7 @@ func (m *marking) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	m.noteOpen(m.topics[0], open, len(poison) > 0)
 	for _, t := range m.twins {
 		t.match()
 	}
@@ -199,7 +201,7 @@ func (p *poisoned) place() int64 {
 // the list is complete for offsets that were read earlier.
 func (m *marking) readPoison(ctx context.Context, poison map[identity]*poisoned) error {
 	for _, topic := range m.poisonTopics {
-		err := m.read(ctx, topic, nil, func(r *kgo.Record) error {
+		open, err := m.read(ctx, topic, nil, func(r *kgo.Record) error {
 			h := headers(r)
 			if !m.failedHere(h, true) {
 				return nil
@@ -233,6 +235,7 @@ func (m *marking) readPoison(ctx context.Context, poison map[identity]*poisoned)
 		if err != nil {
 			return err
 		}
+		m.noteOpen(topic, open, true)
 	}
 	return nil
 }

@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/format/debezium"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 const (
@@ -26,9 +24,11 @@ const (
 	readTimeout = 30 * time.Second
 	// fetchBytes limits the compressed size of the records in memory.
 	fetchBytes = 2 << 20
+	// progressStep is how many records are read between two reports of progress.
+	progressStep = 1000
 )
 
-// bounds returns the first offset and the end of each of a topic's partitions.
+// bounds returns the first offset and the high watermark of each of a topic's partitions.
 func (j *job) bounds(ctx context.Context, topic string) (starts, ends kadm.ListedOffsets, err error) {
 	starts, startsErr := j.admin.ListStartOffsets(ctx, topic)
 	ends, err = j.admin.ListEndOffsets(ctx, topic)
@@ -40,61 +40,48 @@ func (j *job) bounds(ctx context.Context, topic string) (starts, ends kadm.Liste
 	return starts, ends, nil
 }
 
-// read visits the records of a topic up to its present end. If first is not nil, it returns the offset at which to start.
-func (j *job) read(ctx context.Context, topic string, first func(partition int32, end int64) int64, visit func(*kgo.Record) error) error {
+// read visits the records that a consumer can get of a topic at present. If first is not nil, it returns the offset at which to start.
+// read returns the stable offset of each partition that has an open transaction.
+func (j *job) read(
+	ctx context.Context, topic string, first func(partition int32, end int64) int64, visit func(*kgo.Record) error,
+) (open map[int32]int64, err error) {
 	starts, ends, err := j.bounds(ctx, topic)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	open, done, total := map[int32]kgo.Offset{}, 0, 0
+	stable, err := j.admin.ListStableOffsets(ctx, topic)
+	if err = errors.Join(err, stable.Error()); err != nil {
+		return nil, fmt.Errorf("stable offsets of topic %s: %w", topic, err)
+	}
+	open = map[int32]int64{}
+	spans, done, total := map[records.Partition]records.Span{}, 0, 0
 	for n, end := range ends[topic] {
-		from := starts[topic][n].Offset
+		span := records.Span{First: starts[topic][n].Offset, Below: min(end.Offset, stable[topic][n].Offset)}
+		if span.Below < end.Offset {
+			open[n] = span.Below
+		}
 		if first != nil {
-			from = max(from, first(n, end.Offset))
+			span.First = max(span.First, first(n, span.Below))
 		}
-		if from < end.Offset {
-			open[n] = kgo.NewOffset().At(from)
-			total += int(end.Offset - from)
+		spans[records.Partition{Topic: topic, Number: n}] = span
+		total += int(max(span.Below-span.First, 0))
+	}
+	reader := records.Reader{Options: append(broker.Options(j.connection), kgo.FetchMaxBytes(fetchBytes)), Patience: readTimeout}
+	err = reader.Read(ctx, spans, func(r *kgo.Record) error {
+		if done++; done%progressStep == 0 || done == total {
+			j.app.Progress().At("reading "+topic, done, total)
 		}
-	}
-	if len(open) == 0 {
-		return nil
-	}
-	// Control records are kept because a transaction marker may be the last record of a partition.
-	client, err := broker.NewClient(j.connection, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: maps.Clone(open)}),
-		kgo.KeepControlRecords(), kgo.FetchMaxBytes(fetchBytes), kgo.FetchMaxWait(100*time.Millisecond))
+		return visit(r)
+	})
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("read topic %s: %w", topic, err)
 	}
-	defer client.Close()
-	for len(open) > 0 {
-		waiting, cancel := context.WithTimeout(ctx, readTimeout)
-		fetches := client.PollFetches(waiting)
-		cancel()
-		if err := fetches.Err(); err != nil {
-			return fmt.Errorf("read topic %s, partitions %v: %w", topic, slices.Sorted(maps.Keys(open)), err)
-		}
-		for r := range fetches.RecordsAll() {
-			end := ends[topic][r.Partition].Offset
-			if r.Offset < end && !r.Attrs.IsControl() {
-				done++
-				if err := visit(debezium.Restored(r)); err != nil {
-					return err
-				}
-			}
-			if r.Offset >= end-1 {
-				delete(open, r.Partition)
-				client.PauseFetchPartitions(map[string][]int32{topic: {r.Partition}})
-			}
-		}
-		j.app.Progress().At("reading "+topic, done, total)
-	}
-	return nil
+	return open, nil
 }
 
 // keysChange reports whether the sources would give a recent record another key than it has.
 func (j *job) keysChange(ctx context.Context, topic string, sources []string) (changed bool, err error) {
-	err = j.read(ctx, topic, func(_ int32, end int64) int64 { return end - keySample }, func(r *kgo.Record) error {
+	_, err = j.read(ctx, topic, func(_ int32, end int64) int64 { return end - keySample }, func(r *kgo.Record) error {
 		key, found := keyOf(r, sources)
 		changed = changed || r.Key != nil && (!found || key != string(r.Key))
 		return nil

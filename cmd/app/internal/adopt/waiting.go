@@ -164,7 +164,7 @@ func (m *marking) readWaiting(ctx context.Context, tx *sql.Tx, poison map[identi
 
 // readReturned adds the messages whose requeued copy the old consumer has not read. No table has them any more.
 func (m *marking) readReturned(ctx context.Context, poison map[identity]*poisoned) error {
-	return m.read(ctx, m.topics[0], func(partition int32, _ int64) int64 { return m.next[partition] }, func(r *kgo.Record) error {
+	_, err := m.read(ctx, m.topics[0], func(partition int32, _ int64) int64 { return m.next[partition] }, func(r *kgo.Record) error {
 		if !isRequeued(r) || !m.failedHere(headers(r), false) {
 			return nil
 		}
@@ -173,4 +173,5 @@ func (m *marking) readReturned(ctx context.Context, poison map[identity]*poisone
 		}
 		return nil
 	})
+	return err
 }

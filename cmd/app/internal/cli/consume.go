@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/debezium"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -95,14 +97,14 @@ func (a *app) consume(cmd *cobra.Command, f consumeFlags) (err error) {
 	if err := findTopic(ctx, brokers, f.topic); err != nil {
 		return err
 	}
-	client, err := broker.NewClient(brokers, kgo.ConsumeTopics(f.topic), kgo.ConsumeResetOffset(start), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	client, err := broker.NewClient(brokers, records.Committed(kgo.ConsumeTopics(f.topic), kgo.ConsumeResetOffset(start))...)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	return a.printRecords(ctx, f, func(ctx context.Context) ([]*kgo.Record, error) {
 		fetches := client.PollFetches(ctx)
-		return fetches.Records(), fetches.Err()
+		return slices.DeleteFunc(fetches.Records(), func(r *kgo.Record) bool { return r.Attrs.IsControl() }), fetches.Err()
 	})
 }
 

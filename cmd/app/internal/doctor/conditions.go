@@ -137,7 +137,8 @@ func (e *examination) unread(ctx context.Context) (waits []progress.Wait, err er
 	for _, c := range consumers {
 		if c.Lag() > 0 {
 			oldest := max(c.Oldest, ages[[2]string{c.Name, c.Topic}])
-			waits = append(waits, progress.Wait{Consumer: c.Name, Topic: c.Topic, Paused: c.Paused, Oldest: oldest})
+			transaction, _ := progress.OpenTransaction(c.Partitions)
+			waits = append(waits, progress.Wait{Consumer: c.Name, Topic: c.Topic, Paused: c.Paused, Oldest: oldest, Transaction: transaction})
 		}
 	}
 	if slices.ContainsFunc(consumers, func(c progress.Consumer) bool { return c.GroupMissing }) {
