@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/nesting"
@@ -89,25 +87,13 @@ func findTx(ctx context.Context, db Beginner) (target nesting.Target, tx pgx.Tx,
 	if tx, err = asPGX(target.Tx); err != nil {
 		return target, nil, err
 	}
-	if target.Outer == nil && !reaches(db, tx.Conn()) {
-		return target, nil, nesting.ErrOtherDatabase
+	if target.Outer == nil {
+		if err := checkDatabase(db, tx.Conn()); err != nil {
+			return target, nil, err
+		}
 	}
 	target.Tx.Native = native{tx}
 	return target, tx, nil
-}
-
-// reaches reports whether conn is db's connection, or has the settings of db's pool. A pgx.Tx does not tell its pool.
-func reaches(db Beginner, conn *pgx.Conn) bool {
-	switch db := db.(type) {
-	case *pgx.Conn:
-		return db == conn
-	case *pgxpool.Conn:
-		return db.Conn() == conn
-	case interface{ Config() *pgxpool.Config }:
-		a, b := db.Config().ConnConfig, conn.Config()
-		return a.Host == b.Host && a.Port == b.Port && a.Database == b.Database && a.User == b.User && maps.Equal(a.RuntimeParams, b.RuntimeParams)
-	}
-	return false
 }
 
 func join(ctx context.Context, target nesting.Target, tx pgx.Tx, fn func(ctx context.Context, tx pgx.Tx) error) error {

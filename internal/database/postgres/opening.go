@@ -39,15 +39,11 @@ func (o *Opening) Value(key any) any {
 	return o.Context.Value(key)
 }
 
-// pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings if the pool keeps prepared statements.
+// pipelined is stdlib.GetPoolConnector for a sql.DB without idle connections. It sends openings on connections that keep prepared statements.
 func pipelined(pool *pgxpool.Pool, h *handovers) driver.Connector {
 	// Such a sql.DB reuses a connection only for a caller that is waiting when it becomes free, so a ping would be wasted.
 	noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
-	connector := stdlib.GetPoolConnector(pool, noPing, stdlib.OptionResetSession(h.watch))
-	if pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
-		return connector
-	}
-	return openingConnector{connector}
+	return openingConnector{stdlib.GetPoolConnector(pool, noPing, stdlib.OptionResetSession(h.watch))}
 }
 
 type openingConnector struct{ driver.Connector }
@@ -56,11 +52,25 @@ type openingConnector struct{ driver.Connector }
 func (c openingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
 	opening, _ := ctx.Value(openingKey{}).(*Opening)
-	// In another encoding, an argument would mean other characters than the literal of a transaction without an opening.
-	if inner, ok := conn.(stdlibConn); ok && opening != nil && inner.Conn().PgConn().ParameterStatus("client_encoding") == "UTF8" {
+	if inner, ok := conn.(stdlibConn); ok && opening != nil && takesOpenings(inner.Conn()) {
 		return &openingConn{inner, opening}, nil
 	}
 	return conn, err
+}
+
+// keepsKey says in a connection's custom data whether it keeps prepared statements. pgx.Conn.Config makes a deep copy at each call.
+const keepsKey = "millrace.keeps_statements"
+
+// takesOpenings asks the connection, because the configuration of a pool from pgxpool.New2 lacks its mode.
+func takesOpenings(conn *pgx.Conn) bool {
+	data := conn.PgConn().CustomData()
+	keeps, known := data[keepsKey].(bool)
+	if !known {
+		keeps = conn.Config().DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
+		data[keepsKey] = keeps
+	}
+	// In another encoding, an argument would mean other characters than the literal of a transaction without an opening.
+	return keeps && conn.PgConn().ParameterStatus("client_encoding") == "UTF8"
 }
 
 // stdlibConn omits ResetSession. With that and IsValid, database/sql would keep the connection of a cancelled transaction.

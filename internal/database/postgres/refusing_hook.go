@@ -64,6 +64,6 @@ func mayBeRefusal(err error) bool {
 	case ConnectionClass, ResourcesClass, InterventionClass, SystemClass:
 		return false
 	}
-	noLogin := errors.As(err, new(*pgconn.ConnectError)) || errors.As(err, new(*HookError))
+	noLogin := errors.As(err, new(*pgconn.ConnectError)) || errors.As(err, new(*pgconn.ConnectionError)) || errors.As(err, new(*HookError))
 	return !noLogin && !errors.As(err, new(*net.OpError)) && !pgconn.SafeToRetry(err)
 }
