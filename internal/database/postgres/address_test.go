@@ -58,7 +58,7 @@ func TestAnyPasswordIsReadOrExplainedAndNeverShown(t *testing.T) {
 				if err != nil {
 					require.ErrorContains(t, err, "use postgres://", spelling.Address)
 				} else {
-					err = postgres.HideLogin(spelling.Address, fmt.Errorf("no login at %s", got.place))
+					err = postgres.ExplainLogin(spelling.Address, fmt.Errorf("no login at %s", got.place))
 				}
 				testkit.NoPartOf(t, password, err.Error())
 			}
@@ -96,7 +96,7 @@ func TestBothDriversReadAnUnusualAddressAlike(t *testing.T) {
 
 func TestAPlusInThePasswordParameterIsNamedWhenTheLoginFails(t *testing.T) {
 	t.Parallel()
-	require.ErrorContains(t, postgres.HideLogin("postgres://u@db/shop?password=a+b", errors.New("refused")), "+ as %2B")
+	require.ErrorContains(t, postgres.ExplainLogin("postgres://u@db/shop?password=a+b", errors.New("refused")), "+ as %2B")
 }
 
 func TestAsInLibpqAListOfHostsIgnoresPGPORT(t *testing.T) {
@@ -124,7 +124,7 @@ func TestAMistakeElsewhereInTheAddressShowsNoPassword(t *testing.T) {
 	} {
 		got, err := onPGX(address)
 		if err == nil {
-			err = postgres.HideLogin(address, fmt.Errorf("no login at %s", got.place))
+			err = postgres.ExplainLogin(address, fmt.Errorf("no login at %s", got.place))
 		}
 		require.ErrorContains(t, err, "use postgres://", address)
 		testkit.NoPartOf(t, "kV9wX2", err.Error())

@@ -52,7 +52,7 @@ func (c CommandConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	opened, err := stdlib.GetConnector(*config).Connect(ctx)
 	if err != nil {
-		return nil, HideLogin(c.Address, inOneLine(err))
+		return nil, ExplainLogin(c.Address, inOneLine(err))
 	}
 	conn := commandConn{opened.(*stdlib.Conn)}
 	inUTC := &pgtype.TimestamptzCodec{ScanLocation: time.UTC} // so that output does not depend on the operator's machine

@@ -22,9 +22,9 @@ func (e *DoubtfulLoginError) Error() string {
 
 func (e *DoubtfulLoginError) Unwrap() error { return e.Cause }
 
-// HideLogin makes the error of a login with that address safe to print, and adds the remedy if TLS is the cause. err may be nil.
+// ExplainLogin makes the error of a login with that address safe to print, and adds the remedy if TLS is the cause. err may be nil.
 // After one login has succeeded, the address is known to be right, and later errors need no hiding.
-func HideLogin(address string, err error) error {
+func ExplainLogin(address string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -36,7 +36,7 @@ func HideLogin(address string, err error) error {
 	return err
 }
 
-// hidingConnector applies HideLogin to a driver's own connector.
+// hidingConnector applies ExplainLogin to a driver's own connector.
 type hidingConnector struct {
 	driver.Connector
 	address string
@@ -44,5 +44,5 @@ type hidingConnector struct {
 
 func (c hidingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
-	return conn, HideLogin(c.address, err)
+	return conn, ExplainLogin(c.address, err)
 }

@@ -38,7 +38,7 @@ func (l *Listener) open(ctx context.Context) (*pgconn.PgConn, error) {
 		err = connecting.Unwrap() // without user and database
 	}
 	if err != nil {
-		return nil, postgres.HideLogin(l.config.URL, err)
+		return nil, postgres.ExplainLogin(l.config.URL, err)
 	}
 	return conn, nil
 }

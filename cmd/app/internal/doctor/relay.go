@@ -303,7 +303,7 @@ func connectListener(ctx context.Context, url string) (*pgx.Conn, error) {
 	config.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if connecting, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-		return nil, fmt.Errorf("the listener does not connect: %w", postgres.HideLogin(url, connecting.Unwrap())) // without user and database
+		return nil, fmt.Errorf("the listener does not connect: %w", postgres.ExplainLogin(url, connecting.Unwrap())) // without user and database
 	}
 	return conn, err
 }
