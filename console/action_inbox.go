@@ -112,7 +112,8 @@ func (c *console) replay(ctx context.Context, ch *change) error {
 		if part.Refusal != "" {
 			note += " skipped: " + part.Refusal
 		}
-		if part.Refusal == inboxops.RefusedTooOld || part.Refusal == inboxops.RefusedQuarantined || part.Refusal == inboxops.RefusedMismatch {
+		switch part.Refusal {
+		case inboxops.RefusedTooOld, inboxops.RefusedQuarantined, inboxops.RefusedMismatch, inboxops.RefusedPoisoned:
 			ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 		}
 		ch.Rows = append(ch.Rows, previewRow{part.Consumer + " on " + part.Topic, note})

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
@@ -94,4 +97,125 @@ func TestACorrectionTakesEffectOnlyWhereItsOriginalHasNot(t *testing.T) {
 	report, err := l.Run(t.Context())
 	require.NoError(t, err)
 	require.True(t, report.Balanced)
+}
+
+func TestACorrectionRunsBeforeTheEventsThatWaitForItsOriginal(t *testing.T) {
+	t.Parallel()
+	for name, broker := range map[string]func(*system) pipeline.Config{
+		"postgres": func(*system) pipeline.Config { return pipeline.Config{Broker: pipeline.Postgres} },
+		"kafka":    func(s *system) pipeline.Config { return pipeline.Config{Brokers: s.brokers} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSystem(t, 1)
+			config := broker(s)
+			config.ReplayInterval = tick
+			p, err := pipeline.New(s.db, config, s.logs)
+			require.NoError(t, err)
+			router, err := message.NewRouter(message.RouterConfig{}, nil)
+			require.NoError(t, err)
+			var mu sync.Mutex
+			effects := map[string][]string{}
+			handle := func(consumer string, msg *message.Message) error {
+				if string(msg.Payload) == "bad" {
+					return errFailed
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				effects[consumer] = append(effects[consumer], string(msg.Payload))
+				return nil
+			}
+			park := &middleware.Park{For: time.Hour, MinDelay: time.Minute}
+			consumers := map[string]handlers.ConsumerConfig{"corrected": {Park: park}, "second": {Park: park}, "first-stage": {NoTransaction: true, Park: park}}
+			for consumer, config := range consumers {
+				events, err := p.SubscriberWith(consumer, config)
+				require.NoError(t, err)
+				router.AddConsumerHandler(consumer, s.topic, events, func(msg *message.Message) error { return handle(consumer, msg) }).AddMiddleware(p.Middleware)
+			}
+			testkit.Run(t, p)
+			testkit.Run(t, router)
+			for _, payload := range []string{"bad", "later", "last"} {
+				s.publish(s.topic, event.New("price.set", []byte(payload), event.WithID(payload), event.PartitionKey("k")))
+			}
+			counts := func(want int, query string) {
+				require.EventuallyWithT(t, func(c *assert.CollectT) { assert.Equal(c, want, testkit.Scan[int](t, s.db, query)) }, patience, tick)
+			}
+			counts(3*len(consumers), "select count(*) from millrace.inbox where state in ('parked', 'blocked')")
+
+			correction := inboxops.Correction{Consumer: "corrected", EventID: "bad", Payload: []byte("good")}
+			_, err = s.inbox.Correct(t.Context(), correction, s.outbox, inbox.By{Actor: "ann", Reason: "typing error"})
+			require.NoError(t, err)
+			counts(3*len(consumers), "select count(*) from millrace.inbox where state = 'done'")
+			counts(1, "select count(*) from millrace.inbox_duplicate where consumer = 'corrected' and kind = 'duplicate'")
+			mu.Lock()
+			defer mu.Unlock()
+			for consumer := range consumers {
+				assert.Equal(testkit.Promise(t), []string{"good", "later", "last"}, effects[consumer], consumer)
+			}
+
+			l, err := ledger.New(s.db, ledger.Config{Connection: kafka.Connection{Brokers: config.Brokers}}, nil)
+			require.NoError(t, err)
+			report, err := l.Run(t.Context())
+			require.NoError(t, err)
+			require.True(t, report.Balanced)
+		})
+	}
+}
+
+func TestTheCorrectionOfAPoisonedEventIsADeadLetterUntilItIsReplayed(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t, 1)
+	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres, ReplayInterval: tick}, s.logs)
+	require.NoError(t, err)
+	router, err := message.NewRouter(message.RouterConfig{}, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.Handle("bill", s.topic, handlers.Raw(func(_ context.Context, _ *sql.Tx, msg *message.Message) error {
+		if string(msg.Payload) == "good" {
+			return nil
+		}
+		return event.Permanent(errFailed)
+	})))
+	poisonQueue, err := wmiddleware.PoisonQueue(p.Publisher(), "poison")
+	require.NoError(t, err)
+	events, err := p.SubscriberWith("ship", handlers.ConsumerConfig{NoTransaction: true})
+	require.NoError(t, err)
+	var shipped atomic.Int64
+	router.AddConsumerHandler("shipping", s.topic, events, func(msg *message.Message) error {
+		if string(msg.Payload) != "good" {
+			return errFailed
+		}
+		shipped.Add(1)
+		return nil
+	}).AddMiddleware(poisonQueue)
+	testkit.Run(t, p)
+	testkit.Run(t, router)
+	has := func(id, want string) {
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			const query = "select coalesce(string_agg(state, ' ' order by consumer), '') from millrace.inbox where event_id = $1"
+			assert.Equal(c, want, testkit.Scan[string](t, s.db, query, id))
+		}, patience, tick)
+	}
+	s.publish(s.topic, event.New("order.placed", []byte("bad"), event.WithID("order")))
+	has("order", "dead done")
+
+	by, previous := inbox.By{Actor: "ann", Reason: "typing error"}, "order"
+	// The first correction is wrong too, so its replay is poisoned.
+	for _, c := range []struct{ id, atBill string }{{"wrong", "dead"}, {"good", "done"}} {
+		_, err = s.inbox.Correct(t.Context(), inboxops.Correction{Consumer: "bill", EventID: previous, NewID: c.id, Payload: []byte(c.id)}, s.outbox, by)
+		require.NoError(t, err)
+		has(c.id, c.atBill+" dead")
+		require.Zero(testkit.Promise(t), shipped.Load())
+		letter, err := s.inbox.Show(t.Context(), "ship", c.id)
+		require.NoError(t, err)
+		require.Contains(t, letter.LastError, "PoisonQueue")
+		plan, err := s.inbox.PlanReplay(t.Context(), inboxops.ReplayRequest{Events: []inbox.Ref{{Consumer: "ship", EventID: c.id}}})
+		require.NoError(t, err)
+		require.Equal(t, inboxops.RefusedPoisoned, plan.Parts[0].Refusal)
+
+		require.NoError(t, s.inbox.Replay(t.Context(), "ship", c.id, by))
+		has(c.id, c.atBill+" done")
+		has(previous, "superseded superseded")
+		previous = c.id
+	}
+	require.EqualValues(testkit.Promise(t), 1, shipped.Load())
 }

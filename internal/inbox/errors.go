@@ -18,6 +18,11 @@ var (
 	ErrBlocked = errors.New("events of this key are parked")
 )
 
+// ErrOriginalPoisoned refuses a correction until it has been a dead letter. Only a person knows whether the original's poison message has
+// been repaired.
+var ErrOriginalPoisoned = errors.New("the original of this correction has failed, and a PoisonQueue or other middleware has taken it: " +
+	"either replay this correction with --override and drop the poison message, or repair that message and discard this correction")
+
 // IsInfrastructure reports whether err is an outage and not a failure of the event.
 func IsInfrastructure(err error) bool { return failure.IsInfrastructure(err) }
 

@@ -91,7 +91,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	}
 	needless, err := s.replaceOriginals(t.ctx, t.tx, &e)
 	if err != nil {
-		return 0, infrastructure("replace the original", err)
+		return 0, err
 	}
 	outcome := Applied
 	if needless { // only the row commits

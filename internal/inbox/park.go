@@ -84,12 +84,17 @@ func (p Policy) String() string {
 }
 
 // ParkBehind stores an event for which Once returned ErrBlocked, behind the waiting events of its record key. It counts no
-// attempt.
+// attempt. A correction takes the place of its parked or blocked original instead.
 //
 // The outcome is Blocked, Duplicate if the event has a row already, or NotBlocked if the key has become free. After NotBlocked,
 // handle the event. See Park for ctx and errors.
 func (s *Store) ParkBehind(ctx context.Context, e Event) (Outcome, error) {
 	return s.Settle(ctx, e, "park behind", func(tx *sql.Tx, e Event) (Outcome, error) {
+		if e.isCorrection() {
+			if outcome, err := s.takeOriginalsPlace(ctx, tx, e); outcome != 0 || err != nil {
+				return outcome, err
+			}
+		}
 		columns, err := e.columns()
 		if err != nil {
 			return 0, err

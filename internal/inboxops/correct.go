@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"database/sql"
 	_ "embed"
 	"encoding/json"
@@ -25,12 +24,8 @@ import (
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-var (
-	//go:embed sql/correction_source.sql
-	correctionSourceSQL string
-	//go:embed sql/correction_store.sql
-	correctionStoreSQL string
-)
+//go:embed sql/correction_source.sql
+var correctionSourceSQL string
 
 var (
 	// ErrUnchanged means that a correction has the same payload as the original. Use a replay to handle that payload again.
@@ -89,6 +84,8 @@ type Corrected struct {
 	Diff             PayloadDiff
 	// InboxOnly means that this outbox does not write Topic. The correction then waits in the consumer's inbox, and is not published.
 	InboxOnly bool
+	// Overtaken means that the correction runs after the later events of its key, in the consumer that was corrected.
+	Overtaken bool
 }
 
 // PayloadValidator checks a payload, for example against a compiled schema.
@@ -97,14 +94,14 @@ type PayloadValidator interface {
 }
 
 // Correct replaces a dead, parked or blocked event with another event that has a changed payload. One transaction publishes the
-// correction, marks the original as superseded and writes an audit row. Events that the original blocked continue.
+// correction, marks the original as superseded and writes an audit row. If the original is parked or blocked, the same transaction
+// stores the correction in its place, with its aggregate version. A Subscriber emits it there, and the published copy is a duplicate.
 //
 // The correction keeps the original's metadata, including aggregate and record key. It gets its own event_id and names the
 // original in event.CorrectsIDKey. Every consumer of the topic receives it. A consumer that has handled the original or another
-// correction of it skips it. Any other consumer handles it, and then no longer handles the original.
+// correction of it skips it. Any other consumer handles it instead of the original, and in the original's place if that still waits.
 //
-// If this outbox does not write the original's topic, nothing is published there. The correction takes the original's place in this
-// consumer's inbox, and a Subscriber emits it.
+// If this outbox does not write the original's topic, nothing is published there. Only this consumer's inbox gets the correction.
 //
 // The publisher must write in the transaction of the message's context, as outbox.NewContextPublisher does. A dry run needs the
 // publisher too: it does all the work and rolls back, so it fails where a real run would. Payloads appear neither in errors nor
@@ -139,22 +136,6 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 	if err != nil {
 		return Corrected{}, err
 	}
-	var (
-		payloadHash []byte
-		keyHash     []byte
-		isOwnTopic  bool
-	)
-	err = postgres.QueryRow(ctx, s.db, s.SQL(correctionSourceSQL), c.Consumer, c.EventID, original.ownID()).Scan(&payloadHash, &keyHash, &isOwnTopic)
-	if err != nil {
-		return Corrected{}, err
-	}
-	corrected.InboxOnly = corrected.Topic == original.Topic && !isOwnTopic
-	replaced := []header.Original{{EventID: original.ownID(), Row: c.EventID, Topic: original.Topic, PayloadHash: payloadHash}}
-	earlier, _ := header.CorrectionOf(original.Headers) // empty unless the original is a correction too
-	link, err := json.Marshal(header.Correction{ID: c.NewID, Originals: append(replaced, earlier.Originals...)})
-	if err != nil {
-		return Corrected{}, err
-	}
 	// The detail goes into the audit row. It has only sizes, because a payload may have personal data.
 	detail, err := json.Marshal(map[string]any{
 		"corrected_by": c.NewID, "destination": corrected.Topic, "old_bytes": corrected.Diff.OldBytes, "new_bytes": corrected.Diff.NewBytes,
@@ -164,35 +145,43 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 	}
 	// operate runs the function in a transaction, and repeats it after a deadlock, for example.
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		// The original was read before this transaction, but is still current. A row's content changes only when the row becomes done,
-		// and closeEvents leaves such a row alone.
-		msg := original.correctedBy(c)
-		msg.Metadata[header.CorrectionKey] = string(link)
+		// The original's content was read before this transaction, but is still current. It changes only when the row becomes done.
+		from, err := s.lockOriginal(ctx, tx, original)
+		if err != nil {
+			return err
+		}
+		msg, err := original.correctedBy(c, from.payloadHash)
+		if err != nil {
+			return err
+		}
 		if err := c.setVersion(ctx, tx, msg); err != nil {
 			return err
 		}
-		// Another producer may have written an invalid version. The publisher refuses it below.
-		corrected.AggregateVersion, _ = strconv.ParseInt(msg.Metadata[event.AggregateVersionKey], 10, 64)
-		if corrected.InboxOnly { // before the original is closed, or the key's next event would become due first
-			if err := s.storeCorrection(ctx, tx, c, msg.Metadata, original.Topic, keyHash); err != nil {
+		corrected.AggregateVersion = header.VersionOf(msg.Metadata) // the publisher refuses another producer's invalid version below
+		sameTopic := corrected.Topic == original.Topic
+		corrected.InboxOnly = sameTopic && !from.isOwnTopic
+		stores := corrected.InboxOnly || sameTopic && from.state != inbox.StateDead && from.arrivesAsItIs(original, msg)
+		corrected.Overtaken = from.state == inbox.StateDead || !stores
+		if stores { // before the original is closed, or the key's next event would become due first
+			if err := s.storeCorrection(ctx, tx, original, msg, from.keyHash, !corrected.InboxOnly); err != nil {
 				return err
 			}
 		}
 		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
 		const finalState, auditAction = "superseded", "inbox.correct"
-		closed, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail))
-		switch {
-		case err != nil:
-		case len(closed) == 0:
-			err = ErrNotOpen
-		case corrected.InboxOnly:
-			err = s.ReleaseKey(ctx, tx, c.Consumer, original.Topic, keyHash) // closing a dead letter releases no key
-		default:
-			msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
-			err = publisher.Publish(corrected.Topic, msg)
-		}
-		if err != nil {
+		if _, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail)); err != nil {
 			return err
+		}
+		if stores { // closing an event that was not parked releases no key
+			if err := s.ReleaseKey(ctx, tx, c.Consumer, original.Topic, from.keyHash); err != nil {
+				return err
+			}
+		}
+		if !corrected.InboxOnly {
+			msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
+			if err := publisher.Publish(corrected.Topic, msg); err != nil {
+				return err
+			}
 		}
 		if c.DryRun {
 			return errDryRun
@@ -221,23 +210,48 @@ func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, C
 	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
-// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key
-// afterwards.
-func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, c Correction, metadata message.Metadata, topic string, keyHash []byte) error {
-	headers, err := inbox.Event{Headers: metadata}.StoredHeaders()
-	if err != nil {
-		return err
+// source is the result of correction_source.sql.
+type source struct {
+	state                string
+	payloadHash, keyHash []byte
+	isOwnTopic           bool
+	isDecoded            bool // the consumer has got other bytes than the outbox has
+}
+
+// lockOriginal keeps the original's state from changing until tx ends.
+func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original DeadLetter) (from source, err error) {
+	err = tx.QueryRowContext(ctx, s.SQL(correctionSourceSQL), original.Consumer, original.EventID, original.ownID()).
+		Scan(&from.state, &from.payloadHash, &from.keyHash, &from.isOwnTopic, &from.isDecoded)
+	if errors.Is(err, sql.ErrNoRows) || err == nil && !isOpen(from.state) {
+		err = ErrNotOpen
 	}
-	if keyHash != nil {
-		if _, err := tx.ExecContext(ctx, s.SQL(refillKeysSQL), c.Consumer, topic, pq.ByteaArray{keyHash}); err != nil {
+	return from, err
+}
+
+// arrivesAsItIs reports whether the consumer will recognise the published correction as a duplicate of a stored one. It will not if its
+// Unmarshaler changes the payload, or if it takes the message for a poison message, whose id may repeat.
+func (from source) arrivesAsItIs(original DeadLetter, correction *message.Message) bool {
+	return !from.isDecoded && original.ErrorClass != inbox.ClassUndecodable && !header.MayShareID(correction.UUID, correction.Metadata)
+}
+
+// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key
+// afterwards. If the correction is published too, its own aggregate version serves only the outbox.
+func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, original DeadLetter, msg *message.Message, keyHash []byte, published bool) (err error) {
+	e := inbox.Event{
+		Consumer: original.Consumer, ID: msg.UUID, Payload: msg.Payload, Headers: msg.Metadata,
+		Delivery: event.Delivery{Topic: original.Topic, Key: original.Key},
+	}
+	if original.RecordTime != nil {
+		e.Delivery.Timestamp = *original.RecordTime
+	}
+	if published {
+		if e.Headers, err = header.InPlaceOf(e.Headers, original.Headers[event.AggregateVersionKey]); err != nil {
 			return err
 		}
 	}
-	hash := sha256.Sum256(c.Payload)
-	stored, err := postgres.Affected(tx.ExecContext(ctx, s.SQL(correctionStoreSQL),
-		c.Consumer, c.EventID, c.NewID, postgres.Nullable(c.Payload), hash[:], string(headers), postgres.Nullable(keyHash)))
-	if err == nil && stored == 0 {
-		return fmt.Errorf("%w: consumer %q has an event with the id %q already: choose another", event.ErrInvalid, c.Consumer, c.NewID)
+	stored, err := s.StoreInPlaceOf(ctx, tx, e, original.EventID, keyHash)
+	if err == nil && !stored {
+		return fmt.Errorf("%w: consumer %q has an event with the id %q already: choose another", event.ErrInvalid, e.Consumer, e.ID)
 	}
 	return err
 }
@@ -254,8 +268,8 @@ func (c Correction) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Mes
 }
 
 // correctedBy returns the message of a correction: the original d with another id and payload. It drops the metadata that applied
-// only to the original's delivery, such as its delay.
-func (d DeadLetter) correctedBy(c Correction) *message.Message {
+// only to the original's delivery, such as its delay. payloadHash is that of the original's row.
+func (d DeadLetter) correctedBy(c Correction, payloadHash []byte) (*message.Message, error) {
 	msg := message.NewMessage(c.NewID, c.Payload)
 	maps.Copy(msg.Metadata, d.Headers)
 	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own
@@ -263,6 +277,18 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	delete(msg.Metadata, event.DeliverAtKey)
 	delete(msg.Metadata, delay.DelayedUntilKey)
 	delete(msg.Metadata, delay.DelayedForKey)
+	if wasRequeued := header.FailedOn(d.Headers) == d.Topic; wasRequeued {
+		delete(msg.Metadata, header.PoisonedTopicKey)
+	}
+	earlier, _ := header.CorrectionOf(d.Headers) // empty unless the original is a correction too
+	replaced := header.Original{
+		EventID: d.ownID(), Row: d.EventID, Topic: d.Topic, PayloadHash: payloadHash, Version: cmp.Or(earlier.Version, header.VersionOf(d.Headers)),
+	}
+	link, err := json.Marshal(header.Correction{ID: c.NewID, Originals: append([]header.Original{replaced}, earlier.Originals...)})
+	if err != nil {
+		return nil, err
+	}
+	msg.Metadata[header.CorrectionKey] = string(link)
 	msg.Metadata[event.CorrectsIDKey] = d.ownID()
 	msg.Metadata[event.IDKey] = c.NewID
 	// The correction must have the original's record key, to keep its partition. If the metadata would give it another key, name the
@@ -272,7 +298,7 @@ func (d DeadLetter) correctedBy(c Correction) *message.Message {
 	if keyDiffers && postgres.IsText(string(d.Key)) {
 		msg.Metadata[event.PartitionKeyKey] = string(d.Key)
 	}
-	return msg
+	return msg, nil
 }
 
 // ownID returns the id by which other consumers know the event. That is not always the id of its inbox row.

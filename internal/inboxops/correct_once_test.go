@@ -61,12 +61,6 @@ func TestAnEventAndItsCorrectionsTakeEffectOnceTogether(t *testing.T) {
 	require.ErrorIs(t, store.Replay(t.Context(), "projection", "dead", operator), inboxops.ErrNotDead)
 	skips(t, store, correct(paid("dead"), "dead-2"))
 
-	park(t, store, keyed("parked", "k"))
-	parkBehind(t, store, keyed("follower", "k"))
-	handle(t, store, correct(keyed("parked", "k"), "parked-1"))
-	skips(t, store, emitted(keyed("parked", "k")))
-	states(t, store, map[string]string{"parked": "superseded", "follower": "parked"})
-
 	handle(t, store, correct(paid("late"), "late-1"))
 	skips(t, store, paid("late"))
 }

@@ -157,6 +157,7 @@ var keysSQL string
 type KeyCount struct {
 	Consumer, Topic string
 	Key             []byte
+	Keyless         bool   // these are the events without a key
 	Tenant          string // "" unless all these events have the same
 	Count           int64
 	Oldest          time.Time // when the consumer received the first of them
@@ -164,7 +165,8 @@ type KeyCount struct {
 }
 
 // Keys returns the keys that have the most events that match filter, the largest count first. filter.Limit limits the number of
-// keys. Here the default of filter.State is StateWaiting. Keys reads every event in that state, and leaves out events without a key.
+// keys. Here the default of filter.State is StateWaiting. Keys reads every event in that state, and counts a topic's events
+// without a key as one key.
 func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
 	filter.State = cmp.Or(filter.State, StateWaiting)
 	filter.setDefaults()
@@ -172,7 +174,7 @@ func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
 		return nil, fmt.Errorf("inbox: keys: %w", err)
 	}
 	keys, err := postgres.Collect(ctx, s.db, func(k *KeyCount) []any {
-		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError}
+		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError, &k.Keyless}
 	}, s.filtered(keysSQL, filter.State), append(filter.arguments(), filter.Limit)...)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: keys: %w", err)

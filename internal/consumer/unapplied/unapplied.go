@@ -1,5 +1,5 @@
 // Package unapplied remembers the aggregate versions that a consumer will never apply. An operator's correction takes a version of its
-// own, and a consumer that has handled the original skips it. A handlers.Sequence would wait for that version for ever.
+// own, and each consumer applies only that version or the original's. A handlers.Sequence would wait for the other for ever.
 //
 // The rows are never deleted, because the aggregate's next event can come at any time. If the table or a right on it is missing, nothing
 // is remembered, and such a version is an ordinary gap.
@@ -9,7 +9,9 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"strconv"
+	"slices"
+
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/txcontext"
@@ -21,21 +23,20 @@ import (
 var usableSQL string
 
 const (
-	noteSQL  = `insert into {{schema}}.inbox_unapplied_version values ($1::text, $2::bytea, $3::bigint) on conflict do nothing`
+	noteSQL  = `insert into {{schema}}.inbox_unapplied_version select $1::text, $2::bytea, v from unnest($3::bigint[]) v where v > 0 on conflict do nothing`
 	countSQL = `select count(*) from {{schema}}.inbox_unapplied_version where consumer = $1::text and aggregate_hash = $2::bytea and version between $3::bigint and $4::bigint`
 )
 
-// Note records that the consumer skips the event with this metadata. It does nothing for an event without a version.
-func Note(ctx context.Context, tx *sql.Tx, schema, consumer string, metadata map[string]string) error {
-	version, _ := strconv.ParseInt(metadata[event.AggregateVersionKey], 10, 64) // 0 unless it is a number
-	if version < 1 || metadata[event.AggregateIDKey] == "" {
+// Note records that the consumer never applies these versions of the aggregate that the metadata names. It ignores versions below 1.
+func Note(ctx context.Context, tx *sql.Tx, schema, consumer string, metadata map[string]string, versions []int64) error {
+	if metadata[event.AggregateIDKey] == "" || !slices.ContainsFunc(versions, func(version int64) bool { return version > 0 }) {
 		return nil
 	}
 	var usable int
 	if err := tx.QueryRowContext(ctx, usableSQL, schema).Scan(&usable); err != nil || usable == 0 {
 		return err
 	}
-	_, err := tx.ExecContext(ctx, postgres.Statement(noteSQL, schema), consumer, external.AggregateOf(metadata), version)
+	_, err := tx.ExecContext(ctx, postgres.Statement(noteSQL, schema), consumer, external.AggregateOf(metadata), pq.Int64Array(versions))
 	return err
 }
 

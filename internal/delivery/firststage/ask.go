@@ -5,6 +5,7 @@ package firststage
 
 import (
 	"context"
+	"database/sql"
 	_ "embed"
 	"errors"
 	"slices"
@@ -120,7 +121,7 @@ func (a *asker) needsCorrection(d *delivery.Delivery, place keyPlace) (bool, err
 // askInbox lets the inbox decide about an event that has a row, as it would for a handler with a transaction. The inbox records a
 // duplicate. If it would run a handler instead, askInbox rolls back and returns true.
 func (a *asker) askInbox(d *delivery.Delivery) (needed bool, err error) {
-	_, err = a.table.once(d.Context(), d.Current(), errNeedsWork)
+	_, err = a.table.once(d.Context(), d.Current(), func(context.Context, *sql.Tx) error { return errNeedsWork })
 	if errors.Is(err, errNeedsWork) {
 		return true, nil
 	}

@@ -40,11 +40,12 @@ type owedRow struct {
 	located     bool // delivery has a partition and an offset
 	payloadHash []byte
 	attempts    int
+	poisoned    bool // as in the event's memo
 }
 
-func rowOf(d *delivery.Delivery, id *rowID) owedRow {
+func rowOf(d *delivery.Delivery, id *rowID, poisoned bool) owedRow {
 	e := d.Event()
-	return owedRow{id: e.ID, delivery: e.Delivery, located: e.HasDelivery, payloadHash: id.payloadHash(), attempts: d.AttemptNumber()}
+	return owedRow{id: e.ID, delivery: e.Delivery, located: e.HasDelivery, payloadHash: id.payloadHash(), attempts: d.AttemptNumber(), poisoned: poisoned}
 }
 
 // insert writes all rows or none. It returns their ids, or no ids and no error if the inbox has one of them already.
@@ -52,17 +53,21 @@ func (n *inserter) insert(ctx context.Context, rows []owedRow) (ids []string, er
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
 	arrays, attempts := columns.For(len(rows)), make([]int64, len(rows))
+	poisoned := pq.StringArray{}
 	for i, row := range rows {
 		arrays.Place(i, row.id, row.delivery, row.located)
 		arrays.PayloadHashes[i] = row.payloadHash
 		attempts[i] = int64(row.attempts)
+		if row.poisoned {
+			poisoned = append(poisoned, row.id)
+		}
 	}
 	// The statement sets these two limits on the server: for a transaction that stays idle, and for the wait for a lock.
 	idleLimit := postgres.Milliseconds(postgres.SettleTimeout)
 	lockLimit := postgres.Milliseconds(postgres.SettleTimeout / 2)
 	inserted, err := postgres.Affected(postgres.Exec(ctx, n.table.db, n.table.statement(insertHandledSQL),
 		idleLimit, lockLimit, n.consumer, rows[0].delivery.Topic,
-		arrays.IDs, arrays.Partitions, arrays.Offsets, arrays.Times, arrays.PayloadHashes, pq.Int64Array(attempts)))
+		arrays.IDs, arrays.Partitions, arrays.Offsets, arrays.Times, arrays.PayloadHashes, pq.Int64Array(attempts), poisoned))
 	err = postgres.Confirmed(ctx, err) // a success does not count if ctx has ended, because the standby may lack the rows
 	switch {
 	case err == nil && inserted > 0:

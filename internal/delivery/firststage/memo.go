@@ -36,10 +36,11 @@ type memo struct {
 	taken     chan struct{} // is closed when the delivery puts the memo back; nil between two deliveries
 	putBackAt time.Time     // when the latest delivery has put it back
 
-	spareID string           // the id of the event's row, if another event has taken its own id
-	nacked  *message.Message // the message that the router has nacked, with the changes of its middleware; otherwise nil
-	handled bool             // the router has acked the event, so only its row is missing
-	run     run              // only stuckRuns looks inside; it lies here because it must last as long as the memo
+	spareID  string           // the id of the event's row, if another event has taken its own id
+	nacked   *message.Message // the message that the router has nacked, with the changes of its middleware; otherwise nil
+	handled  bool             // the router has acked the event, so only its row is missing
+	poisoned bool             // middleware, such as a PoisonQueue, has given that ack after the handler's failure
+	run      run              // only stuckRuns looks inside; it lies here because it must last as long as the memo
 }
 
 // hasProgress reports whether the event's next delivery would need the memo.

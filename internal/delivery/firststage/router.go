@@ -49,8 +49,9 @@ func forRouter(d *delivery.Delivery, nacked *message.Message) *message.Message {
 	return sent
 }
 
-// run gives sent to the router, within the time limit if there is one. It returns nil if the router's ack counts.
-func (r *userRouter) run(d *delivery.Delivery, sent *message.Message, to link) error {
+// run gives sent to the router, within the time limit if there is one. It returns nil if the router's ack counts. poisoned
+// means that the ack hides a failure of the handler, as that of a PoisonQueue does.
+func (r *userRouter) run(d *delivery.Delivery, sent *message.Message, to link) (poisoned bool, err error) {
 	ctx := d.Message.Context()
 	limit := r.limit(ctx)
 	defer limit.Cancel() // as on Watermill's subscribers, the message's context ends with the ack or nack
@@ -60,7 +61,6 @@ func (r *userRouter) run(d *delivery.Delivery, sent *message.Message, to link) e
 	d.Span().Enter() // from Enter to Leave, Health sees a running handler
 	answered := r.send(sent, to)
 	d.Span().Leave()
-	var err error
 	switch {
 	case !answered:
 		err = delivery.ErrStopping
@@ -72,12 +72,12 @@ func (r *userRouter) run(d *delivery.Delivery, sent *message.Message, to link) e
 		err = note.cause()
 	}
 	if errors.Is(err, delivery.ErrStopping) {
-		return err
+		return false, err
 	}
 	if r.script != nil {
 		r.script.Attempted(d.Event().ID, err) // tells the test kit; its wish for a rollback is ignored, because there is no transaction
 	}
-	return limit.Explain(err) // a failure after the time limit becomes ErrTimeout
+	return err == nil && note.hasFailed(), limit.Explain(err) // a failure after the time limit becomes ErrTimeout
 }
 
 func (r *userRouter) limit(ctx context.Context) delivery.TimeLimit {

@@ -8,6 +8,7 @@ package firststage
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"time"
 
@@ -53,9 +54,9 @@ func newRowWriter(inserter *inserter, databaseOutage *delivery.Outage) *rowWrite
 // its own, which it repeats until the delivery ends or gone is closed. The event's next delivery then repeats only the write.
 //
 // It calls done before the key's next event learns of the row, so that the hooks of a key run in order.
-func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone <-chan struct{}, done func()) (err error) {
+func (w *rowWriter) store(d *delivery.Delivery, id *rowID, poisoned bool, place keyPlace, gone <-chan struct{}, done func()) (err error) {
 	written := false
-	if m := w.join(d, id, place); m != nil {
+	if m := w.join(d, rowOf(d, id, poisoned), place); m != nil {
 		defer func() { m.Finish(err == nil) }() // the key's next event waits for this result
 		if partition := d.Event().Delivery.Partition; w.allowance.take(partition) {
 			defer w.allowance.give(partition)
@@ -71,7 +72,7 @@ func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone 
 	waits := false
 	if !written {
 		err = w.retry(d, gone, func() (err error) {
-			waits, err = w.insertAlone(d, id)
+			waits, err = w.insertAlone(d, id, poisoned)
 			return err
 		})
 	}
@@ -85,7 +86,7 @@ func (w *rowWriter) store(d *delivery.Delivery, id *rowID, place keyPlace, gone 
 
 // join adds the row to the next shared statement. The row waits up to rowTime, unless no further event can follow. join returns nil if
 // the row needs a statement of its own.
-func (w *rowWriter) join(d *delivery.Delivery, id *rowID, place keyPlace) *gather.Member[owedRow] {
+func (w *rowWriter) join(d *delivery.Delivery, row owedRow, place keyPlace) *gather.Member[owedRow] {
 	due := time.Now()
 	if !place.askToStepAside(d.Message) {
 		return nil
@@ -93,7 +94,6 @@ func (w *rowWriter) join(d *delivery.Delivery, id *rowID, place keyPlace) *gathe
 	if place.mayFollow() {
 		due = due.Add(rowTime)
 	}
-	row := rowOf(d, id)
 	return w.shared.Join(d.Context(), row.id, row, place.previous, due)
 }
 
@@ -107,14 +107,14 @@ func (w *rowWriter) insertTogether(ctx context.Context, rows []owedRow) (written
 }
 
 // insertAlone inserts the event's row with a statement of its own, unless the event has one. waits means that it has a parked or blocked one.
-func (w *rowWriter) insertAlone(d *delivery.Delivery, id *rowID) (waits bool, err error) {
+func (w *rowWriter) insertAlone(d *delivery.Delivery, id *rowID, poisoned bool) (waits bool, err error) {
 	permit := d.TakeStatementPermit()
 	defer permit.Give()
 	// The loop runs a second time if findOwnRow has given the event its spare id.
 	triedID := ""
 	for triedID != d.Event().ID {
 		triedID = d.Event().ID
-		written, err := w.inserter.insert(d.Context(), []owedRow{rowOf(d, id)})
+		written, err := w.inserter.insert(d.Context(), []owedRow{rowOf(d, id, poisoned)})
 		if err != nil || len(written) > 0 {
 			return false, err
 		}
@@ -127,15 +127,21 @@ func (w *rowWriter) insertAlone(d *delivery.Delivery, id *rowID) (waits bool, er
 
 // finish marks the row of a parked or returned event as done, which also releases the next event of its key. It repeats the write
 // after an outage, but not if the inbox refuses the event.
-func (w *rowWriter) finish(d *delivery.Delivery, place keyPlace, gone <-chan struct{}) (outcome inbox.Outcome, inboxErr error) {
+func (w *rowWriter) finish(d *delivery.Delivery, poisoned bool, place keyPlace, gone <-chan struct{}) (outcome inbox.Outcome, inboxErr error) {
 	if !place.awaitPrevious(d.Context()) {
 		return 0, delivery.ErrOutOfOrder
 	}
 	err := w.retry(d, gone, func() error {
 		ctx, end := postgres.Outlast(d.Context(), postgres.LastWords) // the handler has succeeded, so the write may delay a shutdown by 2 s
 		defer end()
-		outcome, inboxErr = w.table.once(ctx, d.Current(), nil) // nil commits the row as done
-		isRefused := errors.Is(inboxErr, inbox.ErrBlocked) || errors.Is(inboxErr, inbox.ErrPayloadMismatch)
+		outcome, inboxErr = w.table.once(ctx, d.Current(), func(ctx context.Context, tx *sql.Tx) error {
+			if !poisoned {
+				return nil
+			}
+			return w.table.store.MarkPoisoned(ctx, tx, d.Event())
+		})
+		isRefused := errors.Is(inboxErr, inbox.ErrBlocked) || errors.Is(inboxErr, inbox.ErrPayloadMismatch) ||
+			errors.Is(inboxErr, inbox.ErrOriginalPoisoned)
 		if isRefused {
 			return nil // ends the repeats; finish still returns inboxErr
 		}

@@ -72,13 +72,13 @@ type inboxTable struct {
 
 func (t inboxTable) statement(template string) string { return postgres.Statement(template, t.schema) }
 
-// once runs the event's transaction in the inbox, without a handler. If result is nil, the transaction marks the event as done. Any other
-// result rolls it back.
-func (t inboxTable) once(ctx context.Context, e inbox.Event, result error) (inbox.Outcome, error) {
+// once runs the event's transaction in the inbox, with work in place of a handler. If work returns nil, the transaction marks the event as
+// done. Any other result rolls it back.
+func (t inboxTable) once(ctx context.Context, e inbox.Event, work func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
 	// No handler runs, so the transaction needs none of the connections that are kept for handlers, and has a short time to begin.
 	terms := admission.Terms{BeginTimeout: postgres.SettleTimeout, NoHandler: true}
 	ctx = admission.With(postgres.Bookkeeping(ctx), e.Consumer, e.ID, terms)
-	return t.store.Once(ctx, e, inbox.Limits{}, func(context.Context, *sql.Tx) error { return result })
+	return t.store.Once(ctx, e, inbox.Limits{}, work)
 }
 
 // NewSubscription returns the Subscription for the messages of a topic, which config.Broker and the inbox deliver.

@@ -68,7 +68,7 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	case err != nil, v.recorded, v.nacked: // the event is delivered again or has its row, so there is nothing to store
 		return err
 	case v.owesRow:
-		return v.subscription.rows.store(d, &v.id, v.place, v.link.gone, func() { v.reportDone(inbox.Applied) })
+		return v.subscription.rows.store(d, &v.id, v.memo.poisoned, v.place, v.link.gone, func() { v.reportDone(inbox.Applied) })
 	case v.id.wasFree: // the core could not store the event, because a row with its id exists now; that row may be another event's
 		return errRowAppeared
 	}
@@ -167,7 +167,7 @@ func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Re
 		return delivery.Result{Ending: delivery.Applied}, nil
 	}
 	// The event has a row already, as a parked event or a dead letter, or it must close its original's row. Both need a transaction.
-	outcome, err := v.subscription.rows.finish(d, v.place, v.link.gone)
+	outcome, err := v.subscription.rows.finish(d, v.memo.poisoned, v.place, v.link.gone)
 	if err != nil {
 		return delivery.Result{}, err
 	}
@@ -183,7 +183,7 @@ func (v *visit) runHandler() (setAside bool, err error) {
 	d, parks := &v.d, v.subscription.config.Parks
 	sent := forRouter(d, v.memo.nacked)
 	v.subscription.runs.begin(&v.memo.run, d, v.id.payloadHash()) // so that operators see the event if it gets stuck
-	err = v.subscription.router.run(d, sent, v.link)
+	v.memo.poisoned, err = v.subscription.router.run(d, sent, v.link)
 	if !parks && !errors.Is(err, delivery.ErrStopping) && delivery.IsClosed(sent.Nacked()) {
 		v.memo.nacked = sent
 	}

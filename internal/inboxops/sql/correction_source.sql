@@ -1,8 +1,11 @@
--- Says where the original of a correction has come from.
--- $1 consumer, $2 the id of its row, $3 its event_id. Rows: at most 1, SHA-256 of its payload, the hash of its key or null, and
--- whether this outbox writes its topic. Indexes: inbox_pkey, outbox_pkey, outbox_topic_pkey.
-select i.payload_hash, coalesce(i.key_hash, sha256(i.record_key)),
-       (select o.topic from {{schema}}.outbox o where o.event_id = $3::text) is not distinct from i.topic
-       or exists (select from {{schema}}.outbox_topic t where t.topic = i.topic)
+-- Locks the original of a correction, and says where it has come from. Waits for a running handler.
+-- $1 consumer, $2 the id of its row, $3 its event_id. Rows: at most 1, its state, SHA-256 of its payload, the hash of its key or null,
+-- whether this outbox writes its topic, and whether the outbox has it with other bytes than the consumer has got.
+-- Indexes: inbox_pkey, outbox_pkey, outbox_topic_pkey.
+select i.state, i.payload_hash, coalesce(i.key_hash, sha256(i.record_key)),
+       o.topic is not null or exists (select from {{schema}}.outbox_topic t where t.topic = i.topic),
+       o.topic is not null and sha256(coalesce(o.payload, '')) <> i.payload_hash
   from {{schema}}.inbox i
+  left join lateral (select topic, payload from {{schema}}.outbox where event_id = $3::text offset 0) o on o.topic = i.topic
  where i.consumer = (select $1::text) and i.event_id = $2::text
+   for update of i

@@ -17,6 +17,7 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
 	bury(t, db, "billing", "e-1")
 	bury(t, db, "mail", "e-1")
+	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic, partition_key) values ('e-1', 'orders', 'k')")
 	require.Empty(t, do(0, "dlq", "correct", "e-1", "--consumer", "billing", "--tombstone", "--reason", "r").stderr)
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('audit', 'e-1', 'done', 'orders', '')`)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata)
@@ -25,9 +26,57 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	require.Contains(t, said, `A PoisonQueue has taken the original from handler "log"`)
 	require.Contains(t, said, "was corrected for billing")
 	require.Contains(t, said, "audit has handled the original")
+
+	testkit.Exec(t, db, `update millrace.inbox set headers = '{"millrace_poisoned": "true"}' where consumer = 'audit'`)
+	said = do(0, "dlq", "correct", "e-1", "--tombstone", "--dry-run").stderr
+	require.Contains(t, said, "from audit, so the correction becomes a dead letter there")
+	require.NotContains(t, said, "skips the correction")
 }
 
-func TestCommandsSayWhatHelpsAHandledEventWithoutAKey(t *testing.T) {
+func TestTheCorrectionOfADeadLetterWarnsOfTheEventsThatHavePassedIt(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	bury(t, db, "billing", "e-1")
+	correct := []string{"dlq", "correct", "e-1", "--tombstone", "--dry-run"}
+	require.Contains(t, do(0, correct...).stderr, "any later events of its key", "another service has written it")
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload) values ('e-0', 'orders', 'k', ''),
+		('e-1', 'orders', 'k', '{"n":1}'), ('e-2', 'orders', 'k', ''), ('x', 'orders', 'other', ''), ('y', 'other', 'k', ''), ('e-3', 'orders', 'k', '')`)
+	require.Contains(t, do(0, correct...).stderr, "In billing, the correction runs after 2 later events of its key (e-2, e-3)")
+	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = now()")
+	require.NotContains(t, do(0, correct...).stderr, "later event")
+}
+
+func TestThePayloadOfADeadLetterIsPrintedByteForByte(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	bury(t, db, "billing", "e-1")
+	show := []string{"dlq", "show", "e-1", "--only-payload"}
+	for _, payload := range []string{`{"account" : 1203456789012345671}`, "\x00\xff\r\n", ""} {
+		testkit.Exec(t, db, "update millrace.inbox set payload = $1", []byte(payload))
+		require.Equal(t, payload, do(0, show...).stdout)
+	}
+	do(2, append(show, "--json")...)
+	for _, c := range [][2]string{{"payload = null", "tombstone"}, {`headers = '{"millrace_erased": "true"}'`, "erased"}, {"state = 'done', headers = null", "done"}} {
+		testkit.Exec(t, db, "update millrace.inbox set "+c[0])
+		refusal := do(1, show...)
+		require.Empty(t, refusal.stdout)
+		require.Contains(t, refusal.stderr, c[1])
+	}
+}
+
+func TestEventsWithoutAKeyAreOneRowOfTheKeys(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers, record_key)
+		select 'billing', 'e-' || n, 'blocked', 'orders', '', '{}', case when n = 4 then ''::bytea end from generate_series(1, 4) n`)
+	require.Regexp(t, `(?is)3 +\(no key\).*keys: 2`, do(0, "dlq", "keys").stdout)
+	require.Regexp(t, `(?s)"key": ?null.*"count": ?3.*"key": ?"".*"count": ?1`, do(0, "dlq", "keys", "--json").stdout)
+}
+
+func TestCommandsSayWhatHelpsAHandledEvent(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
@@ -36,7 +85,6 @@ func TestCommandsSayWhatHelpsAHandledEventWithoutAKey(t *testing.T) {
 	require.Contains(t, do(6, "dlq", "replay", "poisoned", "--reason", "r").stderr, "--handled and --event")
 	require.NotContains(t, do(6, "dlq", "replay", "given-up", "--reason", "r").stderr, "--handled")
 	require.NotContains(t, do(6, "dlq", "correct", "poisoned", "--tombstone", "--reason", "r").stderr, "skips the correction")
-	require.Contains(t, do(0, "dlq", "keys").stdout, "without a key are not counted")
 }
 
 func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
