@@ -41,7 +41,7 @@ type DeadLetter struct {
 	ErrorClass string // one of the Class constants
 	FirstError string
 	LastError  string
-	Stack      string
+	Stack      string // of a panic; if the last attempt has published events, a first line says how many were rolled back
 
 	// Each of these fields is empty if it does not apply.
 	Fingerprint string // identifies the kind of the last error, and is the same for all events that failed alike

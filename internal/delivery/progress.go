@@ -5,6 +5,7 @@ package delivery
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -20,6 +21,8 @@ type progress struct {
 	admittedFor string         // the consumer for which a Settler with a database has admitted the delivery
 	trace       *recording     // nil unless a Tracer records the delivery
 	unlogged    *unloggedPanic // keeps an attempt's panic until its stack is logged; nil without a Settler
+
+	lastPublished *atomic.Int64 // counts the events that the handler's latest run has published; nil without a Settler
 }
 
 // AttemptNumber returns the number of the running attempt in its round, from 1.

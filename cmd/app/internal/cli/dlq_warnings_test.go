@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -64,6 +65,17 @@ func TestThePayloadOfADeadLetterIsPrintedByteForByte(t *testing.T) {
 		require.Empty(t, refusal.stdout)
 		require.Contains(t, refusal.stderr, c[1])
 	}
+}
+
+func TestADeadLetterShowsHowManyEventsWereRolledBack(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	do := operate(t, dsn)
+	bury(t, db, "billing", "e-1")
+	require.NotContains(t, do(0, "dlq", "show", "e-1").stdout, "rolled back")
+	testkit.Exec(t, db, "update millrace.inbox set stack = $1", inbox.Death{Stack: "main.go"}.WithRolledBack(2).Stack)
+	require.Regexp(t, "rolled back +2 events", do(0, "dlq", "show", "e-1").stdout)
+	require.Regexp(t, `"stack": ?"main.go",\s*"rolled_back_events": ?2`, do(0, "dlq", "show", "e-1", "--json").stdout)
 }
 
 func TestEventsWithoutAKeyAreOneRowOfTheKeys(t *testing.T) {

@@ -1,0 +1,58 @@
+package delivery
+
+// The events that a failed handler has published are rolled back with its writes. This file counts them for the log and the inbox row,
+// because a handler that reports its failure with an event would otherwise lose that event in silence.
+
+import (
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/base/followup"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+// countPublished begins the count for a run of the handler, and returns the Completer that counts.
+func (d *Delivery) countPublished(next followup.Completer) followup.Completer {
+	if d.lastPublished == nil {
+		return next
+	}
+	d.lastPublished.Store(0)
+	return countingCompleter{next, d.lastPublished}
+}
+
+type countingCompleter struct {
+	followup.Completer
+	count *atomic.Int64
+}
+
+func (c countingCompleter) Complete(topic string, msg *message.Message) {
+	c.count.Add(1)
+	c.Completer.Complete(topic, msg)
+}
+
+// rolledBack returns how many events the last run of a failed delivery has published.
+func (d *Delivery) rolledBack() int {
+	if d.lastPublished == nil {
+		return 0
+	}
+	return int(d.lastPublished.Load())
+}
+
+// withRolledBack adds that number to the fields of a line about a failed event.
+func (d *Delivery) withRolledBack(fields watermill.LogFields) watermill.LogFields {
+	if d.rolledBack() == 0 {
+		return fields
+	}
+	return fields.Add(watermill.LogFields{"rolled_back_events": d.rolledBack()})
+}
+
+// forRow adds that number to the failure that the inbox stores.
+func (d *Delivery) forRow(death inbox.Death) inbox.Death {
+	if death.Stack == roster.NoHandler { // statements compare the column with this mark
+		return death
+	}
+	return death.WithRolledBack(d.rolledBack())
+}
