@@ -125,14 +125,16 @@ func (r *run) withoutOthersRecords(found []Finding, records []record) []Finding 
 	return slices.DeleteFunc(found, func(f Finding) bool { return f.Kind != KindPayloadMismatch && others[f.Subject] })
 }
 
-// withoutOthersEffects drops the findings about inbox rows that may be for another producer's records. A row keeps no headers, so
-// the topic pass judges its record instead. On another broker, nothing can judge it.
+// withoutOthersEffects drops the findings about inbox rows whose ids need not be in the outbox. Such a row may be for another producer's
+// record. Or it has a derived id, as for a poison message that has arrived twice or was requeued. A row keeps no headers, so the topic
+// pass judges its record instead. On another broker, nothing can judge the row of another producer.
 func (r *run) withoutOthersEffects(found []Finding) []Finding {
 	return slices.DeleteFunc(found, func(f Finding) bool {
 		hasRecord := func(p TopicReport) bool {
 			return p.Topic == f.Topic && p.Partition == *f.Partition && *f.Offset < p.End
 		}
-		return r.deadElsewhere(f.EventID) || producers(r.config.Producers).share(f.Topic) &&
-			(r.plan.Broker == otherBroker || f.Partition != nil && f.Offset != nil && slices.ContainsFunc(r.plan.Topics, hasRecord))
+		shared, derived := producers(r.config.Producers).share(f.Topic), strings.HasPrefix(f.EventID, header.DerivedPrefix)
+		judged := f.Partition != nil && f.Offset != nil && slices.ContainsFunc(r.plan.Topics, hasRecord)
+		return r.deadElsewhere(f.EventID) || shared && r.plan.Broker == otherBroker || (shared || derived) && judged
 	})
 }
