@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/format/prose"
@@ -21,7 +22,7 @@ const repairLimit = 500
 const newestRunSQL = `select coalesce((select id::text from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1), '')`
 
 func (c *console) repair(ctx context.Context, ch *change) error {
-	request := ledger.RepairRequest{RunID: ch.page.filter("run"), Limit: repairLimit, By: ch.by}
+	request := ledger.RepairRequest{RunID: ch.page.filter("run"), Limit: repairLimit, Override: ch.page.filter("override") != "", By: ch.by}
 	if ch.apply {
 		if c.config.Publisher == nil {
 			return errors.New("Nothing was sent, because this console has no publisher.")
@@ -58,6 +59,7 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 		ch.Warnings = append(ch.Warnings, "The repair leaves out "+prose.Count(int(plan.AtRisk), "event")+
 			" near or past the end of a dedup window, which could take effect twice. To send one anyway, give the command --event.")
 	}
+	warnOfPassed(ch, plan, request.Override)
 	if ch.Count == repairLimit {
 		ch.Warnings = append(ch.Warnings, "One repair sends at most "+ch.Summary+". Repeat it for the rest.")
 	}
@@ -65,7 +67,27 @@ func (c *console) repair(ctx context.Context, ch *change) error {
 		ch.Warnings = append(ch.Warnings, "This console has no publisher. Run the command below.")
 	}
 	ch.command("reconcile repair", nil, "run", plan.RunID, "limit", strconv.Itoa(repairLimit), "confirm", strconv.Itoa(ch.Count))
+	if request.Override {
+		ch.Command += " --override"
+	}
 	return err
+}
+
+// warnOfPassed names the events that a newer one of their key has passed, and offers to send them too.
+func warnOfPassed(ch *change, plan ledger.RepairReport, override bool) {
+	if override {
+		ch.Warnings = append(ch.Warnings, "This also sends events that a newer one of their key has passed. They can bring back an old state.")
+	}
+	if plan.Passed == 0 {
+		return
+	}
+	var names []string
+	for _, e := range plan.PassedEvents[:min(len(plan.PassedEvents), previewRows)] {
+		names = append(names, e.EventID+" ("+e.Detail+")")
+	}
+	ch.Warnings = append(ch.Warnings, "The repair leaves out "+prose.Count(plan.Passed, "event")+" that a newer one of their key has passed, such as "+
+		strings.Join(names, ", ")+". They could bring back an old state, and their findings stay open. Handlers that add up or compare versions need them.")
+	ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 }
 
 func (c *console) explainFinding(ctx context.Context, ch *change) error {

@@ -264,6 +264,32 @@ func TestACorrectionIsCheckedAndPublishedOnce(t *testing.T) {
 		s.value("select string_agg(encode(payload, 'escape'), ' ' order by position) from millrace.outbox where position > 20"))
 }
 
+func TestAPassedEventIsSentOnlyWithAnOverride(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 0)
+	topic, connection := testkit.Topic(t, 1), kafka.Connection{Brokers: testkit.Kafka(t)}
+	testkit.Exec(t, s.db, `insert into millrace.outbox (event_id, topic, partition_key, payload) values ('old', $1, 'k', ''), ('new', $1, 'k', '')`, topic)
+	s.exec(`insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array[position], '{0}', array[position], '{1}', 1 from millrace.outbox`)
+	l, err := ledger.New(s.db, ledger.Config{Connection: connection}, nil)
+	require.NoError(t, err)
+	_, err = l.Run(t.Context())
+	require.NoError(t, err)
+	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
+	require.NoError(t, err)
+	defer publisher.Close()
+	request := ledger.RepairRequest{EventIDs: []string{"new"}}
+	request.By.Actor, request.By.Reason = "ann", "why"
+	_, err = l.Repair(t.Context(), publisher, request)
+	require.NoError(t, err)
+
+	s.serve(s.db, console.Config{Publisher: publisher})
+	require.Regexp(t, `(?s)old \(passed by new\).*override=1">Include events that a newer one`, s.get("reconcile-repair"))
+	require.Contains(t, s.get("reconcile-repair?override=1"), "--override")
+	s.expect(http.StatusSeeOther, "reconcile-repair?override=1", "confirm=1&reason=why")
+	require.Len(t, testkit.ReadTopic(t, topic), 2)
+}
+
 func TestMissingEventsAreExplainedOrSentAgain(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 3)

@@ -5,7 +5,10 @@ import (
 	"time"
 )
 
-const PagePlanning = pagePlanning
+const (
+	PagePlanning = pagePlanning
+	RecheckPause = recheckPause
+)
 
 var NumberParameters = numberParameters
 

@@ -14,9 +14,9 @@ func (s *shop) ahead(interval string) {
 	s.exec("create or replace function millrace.clock() returns timestamptz language sql as $$select clock_timestamp() + interval '" + interval + "'$$")
 }
 
-// planned returns how many events a repair would send, and how many are at risk.
+// planned returns how many events a repair would send, passed or not, and how many are at risk.
 func (s *shop) planned(config ledger.Config) []int64 {
-	plan, err := s.ledger(config).PlanRepair(s.t.Context(), ledger.RepairRequest{})
+	plan, err := s.ledger(config).PlanRepair(s.t.Context(), ledger.RepairRequest{Override: true})
 	require.NoError(s.t, err)
 	return []int64{plan.Count, plan.AtRisk}
 }
@@ -35,7 +35,7 @@ func TestARepairStaysWithinTheDedupWindow(t *testing.T) {
 	report := s.repair(s.bare(), ledger.RepairRequest{})
 	require.Equal(t, []int64{4, 4}, []int64{report.Sent, report.AtRisk})
 	named := missing(s.run(s.bare()))[:1]
-	require.Equal(t, named, sent(s.repair(s.bare(), ledger.RepairRequest{EventIDs: named})))
+	require.Equal(t, named, sent(s.repair(s.bare(), ledger.RepairRequest{EventIDs: named, Override: true})))
 
 	s.clean(retention.Config{Inbox: retention.Forever})
 	require.Equal(t, []int64{3, 0}, s.planned(s.bare()))

@@ -126,7 +126,7 @@ func (w *world) repair() {
 			w.explainIf(func(f finding) bool { return f.topic == topic })
 		}
 	}
-	w.millrace(shop, "reconcile repair --rate 10000 --reason year --yes")
+	w.millrace(shop, "reconcile repair --override --rate 10000 --reason year --yes") // the oracle counts effects
 	for _, topic := range topics {
 		for _, r := range w.broker.read(w.t.Context(), topic, w.now) {
 			w.oracle.resent(r.eventID)

@@ -1,6 +1,6 @@
 -- Begins a repair. It stores the events in the given order, and an audit entry.
 -- $1 repair_id, $2 run_id, $3 actor, $4 reason, $5 events per second, $6 length of the lease in ms. Of the events $7 event_ids,
--- $8 shards, $9 positions, $10 the times of their findings.
+-- $8 shards, $9 positions, $10 the times of their findings. $11 whether passed events are sent too.
 -- One row: the end of the lease.
 with begun as (
   insert into {{schema}}.ledger_repair (id, run_id, state, actor, reason, per_second, lease_until)
@@ -14,6 +14,7 @@ with begun as (
   insert into {{schema}}.audit (actor, action, subject, reason, detail)
   select $3::text, 'ledger_repair.begin', 'repair/' || begun.id, $4::text,
          jsonb_build_object('repair_id', begun.id, 'run_id', begun.run_id, 'events', cardinality($7::text[]), 'per_second', $5::float8)
+           || case when $11::boolean then '{"override": true}'::jsonb else '{}' end
     from begun
 )
 select lease_until from begun

@@ -369,3 +369,22 @@ func TestReconcileRepairSendsWhatIsMissingAndOnlyWhatWasConfirmed(t *testing.T) 
 	require.Contains(t, reconcile(0, "repair", "--yes", "--reason", "r").stdout, "0 sent, 2 skipped")
 	reconcile(0, "run")
 }
+
+func TestReconcileRepairSendsAPassedEventOnlyWithOverride(t *testing.T) {
+	t.Parallel()
+	db, _, reconcile := reconcilable(t)
+	topic := testkit.Scan[string](t, db, "select min(topic) from millrace.outbox")
+	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload) values ('old', $1, 'price', ''), ('new', $1, 'price', '')`, topic)
+	testkit.Exec(t, db, `insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+		select shard, position >> 10, array[position], '{0}', array[1000 + position], '{1}', 1 from millrace.outbox where partition_key = 'price'`)
+	reconcile(3, "run")
+	reconcile(0, "repair", "--event", "new", "--reason", "r")
+
+	require.Contains(t, reconcile(0, "repair", "--dry-run").stderr, "--override")
+	done := reconcile(4, "repair", "--yes", "--reason", "r")
+	require.Regexp(t, "old.*passed by new", done.stdout)
+	require.Contains(t, done.stderr, "--override")
+	reconcile(3, "run")
+	reconcile(0, "repair", "--override", "--confirm", "1", "--reason", "r")
+	reconcile(0, "run")
+}
