@@ -24,6 +24,7 @@ func IsInfrastructure(err error) bool { return engine.IsInfrastructure(err) }
 var ErrOutcomeUnknown = engine.ErrOutcomeUnknown
 
 // ErrPayloadMismatch means that the inbox knows the event_id with a different payload. The error is permanent.
+// It also matches the error for an id that a publisher has generated, and that the consumer knows from another topic which it reads.
 var ErrPayloadMismatch = engine.ErrPayloadMismatch
 
 // ErrBlocked means that an event was not handled because an event with its record key is parked. middleware.DeadLetter lets it wait.

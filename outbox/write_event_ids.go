@@ -69,6 +69,7 @@ func identify(msg *message.Message) {
 	if generate {
 		_, id = followup.NewID()
 		msg.Metadata[event.IDKey] = id
+		header.NoteGenerated(msg.Metadata)
 	}
 	header.NoteUUID(msg)
 	msg.SetContext(followup.WithMark(ctx, followup.Mark{EventID: id, Generated: generate}))

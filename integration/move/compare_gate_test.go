@@ -29,7 +29,10 @@ type difference struct {
 	before, after string
 }
 
-const added = "event_id label millrace_uuid order_id partition_key"
+const (
+	added  = "event_id label millrace_uuid order_id partition_key"
+	marked = "event_id label millrace_generated_id millrace_uuid order_id partition_key"
+)
 
 // onKafka lists all that the probes may see differently in the first stage.
 var onKafka = []difference{
@@ -54,8 +57,8 @@ var withTheTransaction = []difference{
 
 	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
 
-	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
-	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "causation_id " + added},
+	{"Metadata", "the keys of the metadata", everybody, "label order_id", marked},
+	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "causation_id " + marked},
 	{"Reserved metadata", "an aggregate_id alone", only(writer), "accepted", "refused"},
 	{"Reserved metadata", "an aggregate_id alone", only(handler), "accepted", "an error that names aggregate_type"},
 	{"Reserved metadata", "the events of a handler that has ignored the result of Publish", only(downstream), "1", "0"},
@@ -77,7 +80,7 @@ var withTheTransaction = []difference{
 
 	{"Returned messages", "the number of returned messages", only(front), "1", "0"},
 	{"Returned messages", "the metadata of a returned message", only(downstream), "decorated label order_id",
-		"causation_id event_id label millrace_uuid order_id partition_key"},
+		"causation_id event_id label millrace_generated_id millrace_uuid order_id partition_key"},
 
 	{"Panics", "a panic and a success", only(front), "panic, nil", "nil"},
 

@@ -51,6 +51,7 @@
 //	has no event_id, but a UUID                 the UUID if the caller uses [TakeUUID], and otherwise a derived id
 //	has neither                                 a derived id: "derived:" and a hash of topic, partition, offset, time and payload
 //	has "42" again, but with another payload    "mismatch:" and a hash, as a dead letter
+//	has a generated id from another topic       "mismatch:" and a hash, as a dead letter, if the consumer reads both topics
 //
 // A caller can choose another row id with UseRowID.
 //

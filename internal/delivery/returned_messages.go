@@ -155,6 +155,7 @@ func (f *followUps) returnedCopy(ctx context.Context, msg *message.Message, inde
 		id = f.again.derive(ctx, route.TypeOf(msg), returned, index, f.consumer, f.cause.EventID) // works with a nil again too
 		msg.UUID = id
 		msg.Metadata[event.IDKey] = id
+		header.NoteGenerated(msg.Metadata)
 		delete(msg.Metadata, event.UUIDKey)
 	}
 	header.DropCopiedDelay(msg, f.cause.Metadata) // a delay that was copied from the incoming event is not meant for the follow-up

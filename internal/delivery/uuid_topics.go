@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -59,7 +60,7 @@ const hasRowSQL = `select (select topic from {{schema}}.inbox where consumer = (
 // and count the row for that topic too. uuid is that of e's message.
 func (u *uuidTopics) notePoisonCopy(ctx context.Context, tx *sql.Tx, e inbox.Event, uuid string) error {
 	from := header.FailedOn(e.Headers)
-	sharesOriginalsID := isPoison(e.Headers, e.Delivery.Topic) && e.ID == uuid
+	sharesOriginalsID := isPoison(e.Headers, e.Delivery.Topic) && (e.ID == uuid || keepsGeneratedID(e))
 	if !sharesOriginalsID || !postgres.IsASCII(from) { // a character that the database's encoding lacks would abort the transaction
 		return nil
 	}
@@ -68,6 +69,11 @@ func (u *uuidTopics) notePoisonCopy(ctx context.Context, tx *sql.Tx, e inbox.Eve
 		return failure.Infrastructure("note a poison copy", err)
 	}
 	return nil
+}
+
+// keepsGeneratedID reports whether a poison copy has its original's generated id. A pipeline's Publisher gives each copy its own.
+func keepsGeneratedID(e inbox.Event) bool {
+	return header.IsGenerated(e.ID, e.Headers) && header.OriginalOf(e.ID, message.Metadata(e.Headers).Get) == ""
 }
 
 const notePoisonCopySQL = `update {{schema}}.inbox set headers = jsonb_build_object('topic_poisoned', $3::text) ` +

@@ -173,7 +173,7 @@ func (t *inboxRows) classifyMembers(members []*member, ids []string) (taken []*m
 func someInt(n int64, valid bool) sql.NullInt64 { return sql.NullInt64{Int64: n, Valid: valid} }
 
 // recordDuplicates records the deliveries whose events had a row already. Each member gets the outcome Duplicate, or
-// ErrPayloadMismatch if its payload differs from the first one.
+// ErrPayloadMismatch if its payload differs from the first one, or the error of checkDuplicate.
 func (t *inboxRows) recordDuplicates(members []*member) error {
 	if len(members) == 0 {
 		return nil
@@ -210,10 +210,11 @@ func (t *inboxRows) recordDuplicates(members []*member) error {
 			m.err = fmt.Errorf("inbox: %w", columns.ErrOtherTopic)
 			continue
 		}
-		t.store.reportOtherTopic(&m.event, firstTopic)
-		m.outcome = Duplicate
 		if differs {
-			m.outcome, m.err = 0, event.Permanent(fmt.Errorf("inbox: %w", ErrPayloadMismatch))
+			t.store.reportOtherTopic(&m.event, firstTopic)
+			m.err = event.Permanent(fmt.Errorf("inbox: %w", ErrPayloadMismatch))
+		} else if m.err = t.store.checkDuplicate(t.ctx, &m.event, firstTopic); m.err == nil {
+			m.outcome = Duplicate
 		}
 	}
 	return rows.Err() // if retention has just deleted a row, its member falls back to Store.Once

@@ -170,7 +170,8 @@ func (s *Store) notTaken(ctx context.Context, tx *sql.Tx, e Event) (Outcome, err
 }
 
 // recordDuplicate records a delivery whose event has a row already, and reports whether the payloads match. The error wraps
-// ErrOtherTopic if that row is another event's. Any other wraps ErrInfrastructure, and also sql.ErrNoRows if there is no row.
+// ErrOtherTopic if that row is another event's, and ErrPassedOn if it may be. Any other wraps ErrInfrastructure, and also sql.ErrNoRows if
+// there is no row.
 func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same bool, err error) {
 	hash := sha256.Sum256(e.Payload)
 	place := e.Coordinates()[:3] // topic, partition and offset
@@ -183,8 +184,11 @@ func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same 
 	if e.isOtherThan(ctx, topic) {
 		return false, fmt.Errorf("inbox: %w", cols.ErrOtherTopic) // the error rolls the record back
 	}
-	s.reportOtherTopic(&e, topic)
-	return same, nil
+	if !same {
+		s.reportOtherTopic(&e, topic)
+		return false, nil
+	}
+	return true, s.checkDuplicate(ctx, &e, topic)
 }
 
 // reportOtherTopic logs an error if a duplicate arrives on another topic than the first event with its event_id. It logs once for each

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 var (
@@ -29,7 +30,7 @@ var (
 // Database errors wrap ErrInfrastructure, and also ErrOutcomeUnknown if COMMIT was not confirmed. Bury adds neither to an
 // error of record.
 func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx context.Context, tx *sql.Tx, deaths int) error) (Outcome, error) {
-	return s.Settle(ctx, e, "bury", func(tx *sql.Tx, e Event) (Outcome, error) {
+	outcome, err := s.Settle(ctx, e, "bury", func(tx *sql.Tx, e Event) (Outcome, error) {
 		deaths, key, err := s.bury(ctx, tx, e, d)
 		nothingToBury := errors.Is(err, sql.ErrNoRows)
 		switch {
@@ -51,6 +52,11 @@ func (s *Store) Bury(ctx context.Context, e Event, d Death, record func(ctx cont
 		}
 		return Applied, nil
 	})
+	if errors.Is(err, ErrPassedOn) { // the event has failed for another reason, and its id has the row of another topic
+		e.ID = header.PassedOnID(e.ID, e.Delivery.Topic)
+		return s.Bury(ctx, e, d, record)
+	}
+	return outcome, err
 }
 
 // bury writes the dead letter's row, and returns how often the event has died by now. It returns sql.ErrNoRows if another delivery

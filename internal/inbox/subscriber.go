@@ -63,6 +63,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	if s.closed {
 		return nil, fmt.Errorf("inbox: %w", ErrClosed)
 	}
+	roster.NoteReading(s.store.db, s.store.schema, s.config.Consumer, topic) // a hand-built chain declares nothing else
 	// Millrace's router passes the consumer's details in ctx. Under any other router, they are all zero.
 	consumer := transport.ConsumerOf(ctx, s)
 	set := &setup{

@@ -30,7 +30,25 @@ func AssignID() string {
 // isUnchosen reports whether id is from AssignID, or whether a subscriber has derived it. No caller has such an id before it receives it.
 func isUnchosen(id string) bool {
 	digest, derived := strings.CutPrefix(id, DerivedPrefix)
-	return derived && len(digest) == digestLength || len(id) == uuidLength && id[13:15] == "-8" && id[18:24] == signature
+	return derived && len(digest) == digestLength || isAssigned(id)
+}
+
+func isAssigned(id string) bool {
+	return len(id) == uuidLength && id[13:15] == "-8" && id[18:24] == signature
+}
+
+// GeneratedKey marks an event whose message had no event_id, if the id that it has got is not from AssignID. A follow-up's id is one: it
+// must be the same in every release. The value is the id's IDPrefix, so the mark means nothing in metadata that is copied to another event.
+const GeneratedKey = "millrace_generated_id"
+
+// NoteGenerated makes IsGenerated true for the present event_id.
+func NoteGenerated(metadata message.Metadata) {
+	metadata[GeneratedKey] = IDPrefix(metadata[event.IDKey])
+}
+
+// IsGenerated reports whether a publisher has made the id for a message without one.
+func IsGenerated(id string, metadata map[string]string) bool {
+	return isAssigned(id) || len(id) == uuidLength && metadata[GeneratedKey] == IDPrefix(id)
 }
 
 // NoteReceived makes HasReceivedID true for the metadata that a handler gets, and for its copies.

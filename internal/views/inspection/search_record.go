@@ -93,7 +93,7 @@ func newMatch(msg *message.Message, d event.Delivery) match {
 	named := cmp.Or(id, msg.UUID)
 	ids := []string{
 		derived, named, outboxrouter.ID(d.Topic, msg.Metadata[outboxrouter.IDHeader]),
-		header.SpareID(named, d.Topic, msg.Payload), header.MismatchID(named, msg.Payload),
+		header.SpareID(named, d.Topic, msg.Payload), header.MismatchID(named, msg.Payload), header.PassedOnID(named, d.Topic),
 	}
 	ids = slices.DeleteFunc(ids, func(id string) bool { return naming.ValidateID(id) != nil })
 	e := Event{
