@@ -178,6 +178,9 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 			}
 		}
 		if !corrected.InboxOnly {
+			if err := original.undoDecoding(msg, from.headers); err != nil {
+				return err
+			}
 			msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
 			if err := publisher.Publish(corrected.Topic, msg); err != nil {
 				return err
@@ -215,13 +218,14 @@ type source struct {
 	state                string
 	payloadHash, keyHash []byte
 	isOwnTopic           bool
-	isDecoded            bool // the consumer has got other bytes than the outbox has
+	isDecoded            bool   // the consumer has got other bytes than the outbox has
+	headers              []byte // as stored
 }
 
 // lockOriginal keeps the original's state from changing until tx ends.
 func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original DeadLetter) (from source, err error) {
 	err = tx.QueryRowContext(ctx, s.SQL(correctionSourceSQL), original.Consumer, original.EventID, original.ownID()).
-		Scan(&from.state, &from.payloadHash, &from.keyHash, &from.isOwnTopic, &from.isDecoded)
+		Scan(&from.state, &from.payloadHash, &from.keyHash, &from.isOwnTopic, &from.isDecoded, &from.headers)
 	if errors.Is(err, sql.ErrNoRows) || err == nil && !isOpen(from.state) {
 		err = ErrNotOpen
 	}

@@ -1,0 +1,43 @@
+package inboxops
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+// undoDecoding prepares a correction of d for the broker. A user's Unmarshaler may have decrypted the metadata that the correction has
+// copied, so the headers of d's record replace it. stored is the column headers of d's row.
+func (d DeadLetter) undoDecoding(correction *message.Message, stored []byte) error {
+	source, err := inbox.DecodeSource(stored, d.Payload)
+	if source == nil {
+		return err
+	}
+	record := &message.Message{Metadata: source.Headers}
+	header.Unpack(record)
+	m := correction.Metadata
+	for name, decoded := range d.Headers {
+		switch name {
+		case event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.PartitionKeyKey: // the outbox orders by these
+			continue
+		}
+		if value, has := m[name]; !has || value != decoded { // it is the correction's own
+			continue
+		}
+		if value, sent := record.Metadata[name]; sent {
+			m[name] = value
+		} else {
+			delete(m, name)
+		}
+	}
+	for name, value := range record.Metadata {
+		_, kept := d.Headers[name]
+		if _, has := m[name]; !kept && !has { // the Unmarshaler has consumed it
+			m[name] = value
+		}
+	}
+	header.EncodeBinary(correction)
+	return nil
+}
