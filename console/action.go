@@ -42,7 +42,7 @@ func (c *console) actions() map[string]action {
 			"consumers", c.pauseConsumer((*inboxops.Store).Pause, "pause")},
 		"consumer-resume": {"Resume a consumer", "Resume", "The waiting events are handled in order.", "consumers", c.pauseConsumer((*inboxops.Store).Resume, "resume")},
 		"dlq-correct": {"Correct an event", "Publish the correction",
-			"The correction replaces the failed event, so you need no replay. A consumer that has handled the original skips it.", "failures", c.correct},
+			"The correction replaces the failed event, so you need no replay. It takes the place of a waiting original. A consumer that has handled the original skips it.", "failures", c.correct},
 		"dlq-discard":   {"Discard failed events", "Discard", "The consumer never handles these events. You cannot undo this.", "failures", c.discard},
 		"dlq-assign":    {"Assign failed events", "Assign", "This records who repairs the events.", "failures", c.assign},
 		"outbox-pause":  {"Pause sending", "Pause", "Events wait in the outbox until you resume. Writers continue.", "outbox", c.pause((*outboxdb.Operator).Pause)},
