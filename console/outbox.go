@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/views/verdict"
 )
 
-const topicsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic limit 100`
+const topicsSQL = `select topic, {{partitions}} from {{schema}}.outbox_topic order by topic limit 100`
 
 type outboxPage struct {
 	Flow     verdict.Flow

@@ -120,7 +120,7 @@ type Forwarder struct {
 // Any message.Publisher works and gets one event per call. A [Producer], such as kafka.Publisher, gets whole batches and reports
 // the partition and offset of each event. Close the publisher yourself, after the forwarder has stopped.
 //
-// With kafka.Publisher, the outbox stores its partitioner and its Kafka cluster. A relay of another cluster sends nothing, until you
+// With kafka.Publisher, the outbox stores its partitioners and its Kafka cluster. A relay of another cluster sends nothing, until you
 // run "millrace outbox confirm --cluster ID".
 func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger watermill.LoggerAdapter) (*Forwarder, error) {
 	config.setDefaults()
@@ -160,7 +160,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 		logger.Error("A setting is ignored", errors.New("the relay's Parallelism is ignored, because it works only with a Watermill publisher: remove it"), nil)
 	}
 	schema := cmp.Or(config.Outbox.Schema, outbox.DefaultSchema)
-	sender.wrapped = &wrappedKafka{db: db, schema: schema}
+	sender.wrapped = &wrappedKafka{db: db, schema: schema, seen: map[string]bool{}}
 	if own, ok := publisher.(transport.Clustered); ok {
 		sender.destination = &kafkaDestination{kafka: transport.KafkaOf(own), db: db, schema: schema, logger: logger, deciding: make(chan struct{}, 1)}
 		transport.SetKafka(subscriber, sender.destination.kafka, sender.destination.admit)
@@ -169,7 +169,7 @@ func NewForwarder(db *sql.DB, publisher message.Publisher, config Config, logger
 	if isKafka {
 		sender.system = "kafka"
 	}
-	sender.move = &moveCheck{broker: checker, db: db, schema: schema, logger: logger, verdicts: map[string]keyVerdict{}}
+	sender.move = &moveCheck{broker: checker, destination: sender.destination, db: db, schema: schema, logger: logger, verdicts: map[string]keyVerdict{}}
 	router, err := route(subscriber, sender, config, logger)
 	if err != nil {
 		return nil, fmt.Errorf("forwarder: %w", err)

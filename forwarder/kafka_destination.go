@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
@@ -25,7 +26,7 @@ import (
 var placedSQL string
 
 // usedTopicsSQL limits the topics, because the first events wait while their records are read.
-const usedTopicsSQL = `select topic from {{schema}}.outbox_topic where partitions > 1 order by confirmed_at limit 20`
+const usedTopicsSQL = `select topic from {{schema}}.outbox_topic where partitions > 1 and partitioner is null order by confirmed_at limit 20`
 
 var partitionersDiffer = outage.Lines{
 	Begins: "Another relay has replaced the outbox's partitioner, so keys move between partitions",
@@ -44,6 +45,7 @@ type kafkaDestination struct {
 	deciding chan struct{}                   // a lock, so that only one batch looks for the partitioner
 
 	admitting sync.Mutex // keeps an older reading of the row from replacing a newer one
+	readAt    time.Time  // when the reading of row began
 	replaced  bool       // the publisher's Partitioner has been stored
 	differs   outage.Log
 }
@@ -51,9 +53,13 @@ type kafkaDestination struct {
 // admit returns transport.ErrOtherCluster if the brokers' last answer came from another cluster than the outbox's. Otherwise it stores
 // the cluster of an outbox that has none, and the publisher's Partitioner.
 func (d *kafkaDestination) admit(ctx context.Context) error {
+	asked := time.Now()
 	d.admitting.Lock()
 	defer d.admitting.Unlock()
-	cluster := d.kafka.Cluster()
+	if d.readAt.After(asked) && d.ready() { // all topics of a starting relay ask at the same time
+		return nil
+	}
+	began, cluster := time.Now(), d.kafka.Cluster()
 	row, err := destination.Read(ctx, d.db, d.schema)
 	if err != nil || cluster == "" {
 		return err
@@ -72,6 +78,7 @@ func (d *kafkaDestination) admit(ctx context.Context) error {
 		}
 	}
 	d.row.Store(&row)
+	d.readAt = began
 	return err
 }
 
@@ -125,6 +132,28 @@ func (d *kafkaDestination) prepare(ctx context.Context, topic string) error {
 	if err := d.decide(ctx, topic); err != nil {
 		return fmt.Errorf("find the outbox's partitioner, because Partitioner (kafka.partitioner) is not set: %w", err)
 	}
+	return d.admit(ctx)
+}
+
+// except stores a topic's own partitioner, unless another relay has confirmed the topic first.
+func (d *kafkaDestination) except(ctx context.Context, topic string, needed *transport.NeedsException) error {
+	stored, err := destination.StoreException(ctx, d.db, d.schema, topic, needed.Partitioner, needed.Partitions)
+	if stored {
+		d.logger.Info("The topic keeps the partitioner of its earlier records", watermill.LogFields{"topic": topic, "partitioner": needed.Partitioner})
+	}
+	return err
+}
+
+// settle learns a topic's partitioner before its first send. It confirms the topic and then reads, because no relay can store an
+// exception for a confirmed topic.
+func (d *kafkaDestination) settle(ctx context.Context, topic string) error {
+	if transport.Partitions(ctx) == 0 {
+		if err := d.kafka.Confirm(ctx, topic); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, sentBeforeTimeout)
+	defer cancel()
 	return d.admit(ctx)
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"fmt"
+	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -13,13 +13,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/transport"
 )
-
-//go:embed sql/sent_before.sql
-var sentBeforeSQL string
 
 //go:embed sql/old_tables.sql
 var oldTablesSQL string
@@ -35,14 +33,15 @@ type keyChecker interface {
 	CheckKeys(ctx context.Context, topic string, msg *message.Message) error
 }
 
-// moveCheck looks for mistakes in a move from another producer. It holds a topic whose keys would move to other partitions, and logs
-// the tables of watermill-sql that may have rows left.
+// moveCheck looks for mistakes in a move from another producer. If a topic's keys would move to other partitions, it stores an
+// exception or holds the topic. It also logs the tables of watermill-sql that may have rows left.
 type moveCheck struct {
-	broker keyChecker // nil if the publisher cannot tell
-	db     *sql.DB
-	schema string
-	logger watermill.LoggerAdapter
-	listed sync.Once
+	broker      keyChecker        // nil if the publisher cannot tell
+	destination *kafkaDestination // nil unless the publisher is Millrace's own
+	db          *sql.DB
+	schema      string
+	logger      watermill.LoggerAdapter
+	listed      sync.Once
 
 	mu       sync.Mutex
 	verdicts map[string]keyVerdict // by topic
@@ -83,6 +82,11 @@ func (c *moveCheck) check(ctx context.Context, b transport.Batch) error {
 			return err
 		}
 	}
+	if err == nil && c.destination != nil {
+		if err := c.destination.settle(ctx, b.Topic()); err != nil {
+			return err
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.verdicts[b.Topic()] = keyVerdict{err, time.Now()}
@@ -97,12 +101,11 @@ func (c *moveCheck) compare(ctx context.Context, b transport.Batch, msg *message
 	// If this outbox already sends to the topic, it shares the topic with the other producer. A change would move its own keys.
 	limited, stop := context.WithTimeout(ctx, sentBeforeTimeout)
 	defer stop()
-	var sent bool
-	if err := postgres.QueryRow(limited, c.db, postgres.Statement(sentBeforeSQL, c.schema), b.Topic()).Scan(&sent); err != nil {
-		return fmt.Errorf("look for sent events of the topic: %w", err)
+	if written, err := destination.Written(limited, c.db, c.schema, b.Topic()); err != nil || written {
+		return err
 	}
-	if sent {
-		return nil
+	if needed, ok := errors.AsType[*transport.NeedsException](refusal); ok && c.destination != nil {
+		return c.destination.except(limited, b.Topic(), needed)
 	}
 	return refusal
 }

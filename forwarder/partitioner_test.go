@@ -9,13 +9,11 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -172,35 +170,6 @@ func TestARunningRelayNoticesAnotherPartitioner(t *testing.T) {
 	writeKeys(t, db, topic)
 	settled(t, db)
 	requireKeysStayed(t, topic, 2)
-}
-
-func TestVersionedEventsWaitIfTheirKeysWouldMove(t *testing.T) {
-	t.Parallel()
-	for name, earlier := range map[string]func(t *testing.T, topic string){
-		"another outbox": func(t *testing.T, topic string) { publishKeys(t, topic, kafka.PartitionerJava) },
-		"a producer without Watermill": func(t *testing.T, topic string) {
-			var records []*kgo.Record
-			for n := range placedKeys {
-				records = append(records, &kgo.Record{Topic: topic, Key: []byte(strconv.Itoa(n + 1))})
-			}
-			require.NoError(t, testkit.Client(t, kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil))).ProduceSync(t.Context(), records...).FirstErr())
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			db, topic := testkit.Migrated(t), testkit.Topic(t, 6)
-			earlier(t, topic)
-			writeKeys(t, db, topic)
-			sent, err := relayOnce(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{}))
-			require.ErrorIs(t, err, transport.ErrKeysMove)
-			require.ErrorContains(t, err, `(kafka.partitioner) to "java"`)
-			require.Zero(t, sent)
-
-			run(t, db, toKafka(t, testkit.Kafka(t), kafka.PublisherConfig{Partitioner: kafka.PartitionerJava}), quick())
-			settled(t, db)
-			requireKeysStayed(t, topic, 2)
-		})
-	}
 }
 
 func TestADeadLetterRecordJoinsThoseOfAnotherPartitioner(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 // followTime is how long wrappedKafka uses one reading of the row. Other relays take as long to notice a change.
 const followTime = 3 * time.Second
 
-// wrappedKafka lets a kafka.Publisher inside a user's wrapper follow the outbox's partitioner. It stores nothing and compares no
+// wrappedKafka lets a kafka.Publisher inside a user's wrapper follow the outbox's partitioners. It stores nothing and compares no
 // clusters, because a wrapper can have several publishers. It is safe for concurrent use.
 type wrappedKafka struct {
 	db     *sql.DB
@@ -23,23 +23,22 @@ type wrappedKafka struct {
 	mu   sync.Mutex
 	row  destination.Row
 	read time.Time
+	seen map[string]bool // topics
 }
 
-// follow returns a context that carries the outbox's partitioner, unless that is only assumed. After an error, it returns ctx.
-func (w *wrappedKafka) follow(ctx context.Context) (context.Context, error) {
+// follow returns a context that carries the outbox's partitioners. After an error, it returns ctx. It also reads before a topic's first
+// event, because another relay may just have stored an exception for the topic.
+func (w *wrappedKafka) follow(ctx context.Context, topic string) (context.Context, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Since(w.read) > followTime {
+	if !w.seen[topic] || time.Since(w.read) > followTime {
 		limited, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 		defer cancel()
 		row, err := destination.Read(limited, w.db, w.schema)
 		if err != nil {
 			return ctx, err
 		}
-		w.row, w.read = row, time.Now()
+		w.row, w.read, w.seen[topic] = row, time.Now(), true
 	}
-	if w.row.Assumed {
-		return ctx, nil
-	}
-	return transport.WithPartitioner(ctx, w.row.Partitioner), nil
+	return transport.WithPartitioners(ctx, w.row.Partitioners()), nil
 }

@@ -32,11 +32,11 @@ func TestInspectTopicFindsPartitionerAndKey(t *testing.T) {
 		require.NoError(t, err)
 		return format
 	}
-	require.Len(t, inspect("", 0).Partitioners, 2)
+	require.Len(t, inspect("", 0).Partitioners, 3)
 	require.Equal(t, []kafka.Partitioner{kafka.PartitionerJava}, inspect(kafka.PartitionerJava, 20).Partitioners)
 	require.Empty(t, inspect(kafka.PartitionerSarama, 20).Partitioners)
 	require.Equal(t, kafka.TopicFormat{
-		Partitions: 4, Records: 1000, Keyed: 1000, WithUUID: 1000,
+		Partitions: 4, Records: 1000, Keyed: 1000, WithUUID: 1000, Keys: 1000,
 		Partitioners: []kafka.Partitioner{kafka.PartitionerSarama}, KeyHeader: "order", KeyField: "id",
 	}, inspect(kafka.PartitionerSarama, 10_000), "only the newest records count")
 

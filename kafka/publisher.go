@@ -49,7 +49,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 	p := &Publisher{config: config, logger: logger, inspecting: make(chan struct{}, inspectedAtOnce)}
 	_, own := config.Marshaler.(Marshaler)
 	p.producer, err = producer.New(producer.Config{
-		Connect: p.connect, Record: p.record, OtherKeys: !own, FollowsOutbox: config.Partitioner == "", Partition: p.partition, Compressor: compressor,
+		Connect: p.connect, Record: p.record, OtherKeys: !own, Partition: p.partition, Compressor: compressor,
 		ClientID: config.Connection.ClientID, MaxMessageBytes: config.MaxMessageBytes, MaxRequestBytes: config.MaxRequestBytes,
 		ChunkSize: config.ChunkSize, DeliveryTimeout: config.DeliveryTimeout, CloseTimeout: config.CloseTimeout,
 		MetadataMaxAge: config.MetadataMaxAge, AllowAutoTopicCreation: config.AllowAutoTopicCreation, CheckPartitions: config.CheckPartitions,
@@ -58,7 +58,7 @@ func NewPublisher(config PublisherConfig, logger watermill.LoggerAdapter) (*Publ
 		return nil, fmt.Errorf("kafka: make client: %w", err)
 	}
 	transport.SetKafka(p, &transport.Kafka{
-		AskCluster: p.producer.AskCluster, Look: p.look, Cluster: p.producer.Cluster, WhyWait: p.producer.WhyWait,
+		AskCluster: p.producer.AskCluster, Look: p.look, Confirm: p.confirm, Cluster: p.producer.Cluster, WhyWait: p.producer.WhyWait,
 		Partitioner: string(config.Partitioner), Recognise: p.recognise,
 	}, nil)
 	return p, nil
@@ -117,7 +117,11 @@ func (p *Publisher) Partitions(ctx context.Context, topic string) (int32, error)
 }
 
 func (p *Publisher) look(ctx context.Context, topic string) error {
-	_, err := p.Partitions(transport.OnlyLook(ctx), topic)
+	return p.confirm(transport.OnlyLook(ctx), topic)
+}
+
+func (p *Publisher) confirm(ctx context.Context, topic string) error {
+	_, err := p.Partitions(ctx, topic)
 	return err
 }
 

@@ -3,6 +3,7 @@
 package ledger_test
 
 import (
+	"cmp"
 	"fmt"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
@@ -19,16 +21,17 @@ import (
 func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		partitions             int
-		records, given, stored kafka.Partitioner
-		refused                bool
-		warnings               int
+		partitions                        int
+		records, given, stored, exception kafka.Partitioner
+		refused                           bool
+		warnings                          int
 	}{
 		"records of sarama":  {partitions: 3, records: kafka.PartitionerSarama, refused: true},
 		"overruled":          {partitions: 3, records: kafka.PartitionerSarama, given: kafka.PartitionerJava},
 		"records of Java":    {partitions: 3, records: kafka.PartitionerJava},
 		"no records":         {partitions: 3, warnings: 1},
 		"stored, no records": {partitions: 7, stored: kafka.PartitionerSarama},
+		"an exception":       {partitions: 7, given: kafka.PartitionerJava, stored: kafka.PartitionerSarama, exception: kafka.PartitionerLibrdkafka},
 		"one partition":      {partitions: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -49,6 +52,10 @@ func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 			if c.stored != "" {
 				testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = $1, assumed = false", string(c.stored))
 			}
+			if c.exception != "" {
+				_, err := destination.StoreException(t.Context(), s.db, "millrace", s.topic, string(c.exception), int32(c.partitions))
+				require.NoError(t, err)
+			}
 			log := watermill.NewCaptureLogger()
 			l, err := ledger.New(s.db, s.bare(), log)
 			require.NoError(t, err)
@@ -65,7 +72,7 @@ func TestARepairDoesNotGuessThePartitionerAgainstTheRecords(t *testing.T) {
 			if c.stored != "" {
 				format, err := kafka.InspectTopic(t.Context(), s.connection(), s.topic, nil)
 				require.NoError(t, err)
-				require.Equal(t, []kafka.Partitioner{c.stored}, format.Partitioners)
+				require.Equal(t, []kafka.Partitioner{cmp.Or(c.exception, c.stored)}, format.Partitioners)
 			}
 		})
 	}

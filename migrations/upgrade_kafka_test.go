@@ -32,3 +32,19 @@ func TestUpgradeAssumesJavasPartitionerForAnOutboxThatWasInUse(t *testing.T) {
 		downTo(t, db, before)
 	}
 }
+
+func TestATopicsPartitionerOutlastsDownAndUp(t *testing.T) {
+	t.Parallel()
+	const (
+		before = 60
+		stored = "select string_agg(concat_ws(' ', topic, partitions, partitioner), ', ' order by topic) from millrace.outbox_topic"
+	)
+	db, _ := databaseAt(t, before)
+	testkit.Exec(t, db, "insert into millrace.outbox_topic values ('orders', 6)")
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions, partitioner) values ('moved', 1000000003, 'java'), ('users', 1000000003, 'java')")
+	downTo(t, db, before)
+	testkit.Exec(t, db, "update millrace.outbox_topic set partitions = 3 where topic = 'moved'")
+	require.NoError(t, migrations.Up(t.Context(), db, migrations.Config{}))
+	require.Equal(t, "moved 3, orders 6, users 1000000003 java", testkit.Scan[string](t, db, stored))
+}

@@ -198,17 +198,17 @@ func (s *shop) writeScheduled(key string) error {
 func workForRelay(t *testing.T, s *shop) {
 	require.NoError(t, s.writeScheduled("scheduled"))
 	require.NoError(t, s.operator().Pause(t.Context(), outboxdb.Pause{Topic: s.topic, Reason: by.Reason}, false))
-	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 2)", s.topic)
+	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions, partitioner) values ($1, 1000000002, 'librdkafka')", s.topic)
 	testkit.Exec(t, s.db, "create publication "+s.name)
 	testkit.Exec(t, s.db, "update millrace.outbox_kafka set partitioner = 'sarama', assumed = false")
 	config := s.config(carriers.Debezium)
 
 	refused, err := carriers.Switch(t.Context(), s.db, config, by)
 	require.ErrorIs(t, err, carriers.ErrObstacles)
-	for _, reason := range []string{"keys would move", "has 3 partitions", "publish = 'insert'", "scheduled events: 1", "pauses: 1"} {
+	for _, reason := range []string{"keys would move", "placed on 2.", `keeps the rule "librdkafka"`, "publish = 'insert'", "scheduled events: 1", "pauses: 1"} {
 		require.ErrorContains(t, err, reason)
 	}
-	require.Len(t, refused.Obstacles, 5)
+	require.Len(t, refused.Obstacles, 6)
 	require.Equal(t, carriers.Relay, s.status().Carrier)
 	require.Zero(t, testkit.Scan[int](t, s.db, "select count(*) from pg_replication_slots where slot_name = $1", s.name))
 }

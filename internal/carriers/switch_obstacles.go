@@ -20,7 +20,7 @@ var (
 	waitingSQL string
 )
 
-const topicsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic`
+const topicsSQL = `select topic, {{partitions}} from {{schema}}.outbox_topic order by topic`
 
 // maxHandOver is the most events that are handed to Debezium while a relay could send them. Writers wait meanwhile.
 const maxHandOver = 50_000
@@ -96,6 +96,9 @@ func (s *switching) movedKeys(ctx context.Context, from string) (o obstacles, er
 		return nil, err
 	}
 	for _, c := range topics {
+		own := kafka.Partitioner(cmp.Or(stored.Exceptions[c.topic], string(kafka.PartitionerJava)))
+		o.add(own != kafka.PartitionerJava, "topic %s keeps the rule %q, so Debezium would move its keys to other partitions. "+
+			"To accept that, end the exception: see docs/guides/move-from-kafka.md", c.topic, own)
 		format, err := kafka.InspectTopic(ctx, s.Kafka, c.topic, nil)
 		if errors.Is(err, kafka.ErrUnknownTopic) {
 			continue
@@ -105,7 +108,7 @@ func (s *switching) movedKeys(ctx context.Context, from string) (o obstacles, er
 		}
 		o.add(format.Partitions != c.partitions, "topic %s has %d partitions, but its keys were placed on %d. See: millrace outbox confirm --help",
 			c.topic, format.Partitions, c.partitions)
-		o.add(slices.Equal(format.Partitioners, []kafka.Partitioner{kafka.PartitionerSarama}),
+		o.add(own == kafka.PartitionerJava && slices.Contains(format.Partitioners, kafka.PartitionerSarama) && !slices.Contains(format.Partitioners, own),
 			"the keys of topic %s were placed by the rule %q, so Debezium would move them to other partitions", c.topic, kafka.PartitionerSarama)
 	}
 	return o, nil

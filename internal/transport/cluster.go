@@ -25,6 +25,8 @@ type Kafka struct {
 	AskCluster func(context.Context) error
 	// Look waits as a send does, until the brokers have described the topic. Their answer has the id too.
 	Look func(ctx context.Context, topic string) error
+	// Confirm passes the topic's number of partitions to the publisher's CheckPartitions, as the first send would.
+	Confirm func(ctx context.Context, topic string) error
 	// Cluster returns the id in the brokers' last answer, or "" before the first.
 	Cluster func() string
 	// WhyWait returns the reason why a send to the topic waits, or nil.

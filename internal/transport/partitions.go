@@ -23,32 +23,3 @@ func OnlyLook(ctx context.Context) context.Context { return context.WithValue(ct
 
 // IsOnlyLook reports whether the context comes from OnlyLook.
 func IsOnlyLook(ctx context.Context) bool { return ctx.Value(lookKey{}) != nil }
-
-type partitionerKey struct{}
-
-// WithPartitioner returns a context for messages that carries their outbox's partitioner.
-func WithPartitioner(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, partitionerKey{}, name)
-}
-
-type followKey struct{}
-
-// WithFollow returns a context for messages that go to a publisher of the user's, which may be a wrapper around kafka.Publisher. Only
-// that one calls follow, which adds the outbox's partitioner to a context. So the relays of other brokers run no statement for it.
-func WithFollow(ctx context.Context, follow func(context.Context) (context.Context, error)) context.Context {
-	return context.WithValue(ctx, followKey{}, follow)
-}
-
-// Follow returns the result of the function of WithFollow, or ctx if it has none.
-func Follow(ctx context.Context) (context.Context, error) {
-	if follow, ok := ctx.Value(followKey{}).(func(context.Context) (context.Context, error)); ok {
-		return follow(ctx)
-	}
-	return ctx, nil
-}
-
-// Partitioner returns the name of WithPartitioner, or "" if it is unknown.
-func Partitioner(ctx context.Context) string {
-	name, _ := ctx.Value(partitionerKey{}).(string)
-	return name
-}

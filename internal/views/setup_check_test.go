@@ -101,7 +101,7 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	db := testkit.Migrated(t)
 	all, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
-	dispensable := []string{"outbox_kafka", "unapplied_versions", "cheaper_append", "quick_wake_up", "lean_inbox", "checks_in_a_trigger"}
+	dispensable := []string{"outbox_kafka", "unapplied_versions", "cheaper_append", "quick_wake_up", "lean_inbox", "checks_in_a_trigger", "topic_partitioner"}
 	uses := setup.Uses{Relay: true, Consumer: true}
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))
@@ -109,7 +109,7 @@ func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 		if !slices.Contains(dispensable, name) {
 			break
 		}
-		if name == "outbox_kafka" { // only a relay that sends to Kafka needs it
+		if name == "topic_partitioner" { // only a relay that sends to Kafka needs it
 			require.ErrorIs(t, fault(t, db, uses), setup.ErrOutdated)
 			uses.Log = true
 		}

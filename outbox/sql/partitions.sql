@@ -3,4 +3,4 @@
 with first as (
   insert into {{schema}}.outbox_topic (topic, partitions) values ($1::text, $2::integer) on conflict do nothing returning partitions
 )
-select partitions from first union all select partitions from {{schema}}.outbox_topic where topic = $1::text
+select partitions from first union all select {{partitions}} from {{schema}}.outbox_topic where topic = $1::text

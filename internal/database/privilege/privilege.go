@@ -167,7 +167,7 @@ var rights = map[string][]Right{
 		on("outbox_lane", "SELECT DELETE"),
 		on("outbox_lane", "INSERT", "shard topic frontier_snapshot frontier_position held reason last_error failures"),
 		on("outbox_lane", "UPDATE", "frontier_snapshot frontier_position held reason last_error failures since"),
-		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"),
+		on("outbox_topic", "SELECT"), on("outbox_topic", "INSERT", "topic partitions"), on("outbox_topic", "INSERT", "partitioner"),
 		on("outbox_kafka", "SELECT"), on("outbox_kafka", "INSERT UPDATE", "partitioner assumed cluster_id"),
 		on("outbox_pause", "SELECT"), on("outbox_control", "SELECT"), on("schema_version", "SELECT"),
 		on("require_broker(text)", "EXECUTE"), on(appendLog, "EXECUTE"), on("inbox_lag", "SELECT"), on("outbox_log", "SELECT"), // if PostgreSQL is the broker

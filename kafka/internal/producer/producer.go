@@ -28,9 +28,7 @@ type Config struct {
 	Record func(topic string, msg *message.Message) (*kgo.Record, error)
 	// OtherKeys says that a user's Marshaler chooses the keys. The key that Record returns with an error may then be wrong.
 	OtherKeys bool
-	// FollowsOutbox says that Partition needs the outbox's partitioner in the record's context: see transport.Follow.
-	FollowsOutbox bool
-	// Partition chooses one of n partitions.
+	// Partition chooses one of n partitions. It needs the outbox's partitioners in the record's context: see transport.Follow.
 	Partition  func(r *kgo.Record, eventID string, n int) int32
 	Compressor kgo.Compressor
 
@@ -209,8 +207,8 @@ func (p *Producer) items(
 		}
 		it.byClock = it.record.Timestamp.Sub(now).Abs() < time.Minute // a Marshaler may read the clock itself
 		it.record.Context = contextOf(msg)
-		if p.config.FollowsOutbox && unplaced == nil {
-			it.record.Context, unplaced = transport.Follow(it.record.Context)
+		if unplaced == nil {
+			it.record.Context, unplaced = transport.Follow(it.record.Context, topic)
 		}
 		if unplaced != nil {
 			it.err, it.unkeyed = unplaced, true

@@ -15,6 +15,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -50,16 +51,28 @@ func (j *job) transaction() postgres.Tx {
 	return postgres.Tx{Idle: idleLimit, Lock: max(j.wait, idleLimit), Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled}
 }
 
-// partitioner returns the setting, or else the partitioner that relays without it use.
-func (j *job) partitioner(ctx context.Context) (string, error) {
-	if given := j.config.Kafka.Partitioner; given != "" {
-		return given, nil
-	}
+// partitioner returns the rule by which a relay with these settings would place the topic's keys. That includes an exception which
+// the relay would store before its first send.
+func (j *job) partitioner(ctx context.Context, topic string, format kafka.TopicFormat) (own kafka.Partitioner, exception bool, err error) {
 	stored, err := destination.Read(ctx, j.db, j.config.Schema)
-	if postgres.State(err) == postgres.UndefinedTable { // a plan can come before the first migration
-		return destination.OfNewOutbox, nil
+	migrated := postgres.State(err) != postgres.UndefinedTable // a plan can come before the first migration
+	if !migrated {
+		stored.Partitioner = destination.OfNewOutbox
+	} else if err != nil {
+		return "", false, err
 	}
-	return stored.Partitioner, err
+	given := j.config.Kafka
+	own = kafka.Partitioner(transport.Partitioners{Outbox: stored.Partitioner, Exceptions: stored.Exceptions}.Of(topic, given.Partitioner))
+	other := transport.Exception(own, format.Partitioners, format.Keys)
+	if other == "" || given.Partitioner != "" || given.AllowMovedKeys {
+		return own, false, nil
+	}
+	if migrated {
+		if written, err := destination.Written(ctx, j.db, j.config.Schema, topic); err != nil || written {
+			return own, false, err
+		}
+	}
+	return other, true, nil
 }
 
 // proceed reports whether the change may follow its examination.
@@ -172,7 +185,7 @@ func (r *report) print(a *command.App) error {
 			t.AppendRow(table.Row{s.Table, s.Kind, s.Adopted, s.Pending})
 		}
 	}, func(t table.Writer) {
-		t.AppendHeader(table.Row{"topic", "partitions", "marshaler", "--key", "kafka.partitioner"})
+		t.AppendHeader(table.Row{"topic", "partitions", "marshaler", "--key", "partitioner"})
 		for _, s := range r.Topics {
 			t.AppendRow(table.Row{s.Topic, s.Partitions, s.Marshaler, s.Key, strings.Join(s.Partitioners, " or ")})
 		}

@@ -102,6 +102,24 @@ func TestOldWritersNeverFailAndTheirMessagesArriveUnchanged(t *testing.T) {
 	require.Contains(t, s.run(3, "adopt", "verify").text, "1 pending rows")
 }
 
+func TestPlanPlacesKeysAsTheRelayWill(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, offsetV3)
+	for i := range 20 {
+		require.NoError(t, s.kafka.Publish(s.topic, entry("e", "account", fmt.Sprint(i))))
+	}
+	s.write(entry("a"))
+	plan := func(code int) string { return s.run(code, "adopt", "plan", "--key", "account").text }
+	s.exec("update millrace.outbox_kafka set partitioner = 'java', assumed = false")
+	s.partitioner(`""`)
+	require.Contains(t, plan(0), "keeps the partitioner sarama")
+	s.exec("insert into millrace.outbox_topic (topic, partitions) values ($1, 3)", s.topic)
+	require.Contains(t, plan(3), "would move")
+	s.exec("update millrace.outbox_topic set partitioner = 'sarama', partitions = 1000000003")
+	s.partitioner("java")
+	require.NotContains(t, plan(0), "would move")
+}
+
 func TestPlanNamesEachProblemAndItsRemedy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, offsetV3)

@@ -47,8 +47,6 @@ const plainRow = "it is not an envelope of the forwarder (for a table of plain m
 const uncheckedOfImport = "that the topics exist, that your publisher gives events the keys and format of the old one, " +
 	"or where your consumers stand. Keep the broker's name for each consumer's group or queue: a new one can repeat or miss events"
 
-var partitionerNames = map[kafka.Partitioner]string{kafka.PartitionerJava: "java", kafka.PartitionerSarama: "sarama"}
-
 func (j *job) planTables(ctx context.Context) error {
 	c, err := readCatalog(ctx, j.db)
 	if err != nil {
@@ -286,7 +284,7 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 		t.Key = "payload:" + format.KeyField
 	}
 	for _, p := range format.Partitioners {
-		t.Partitioners = append(t.Partitioners, partitionerNames[p])
+		t.Partitioners = append(t.Partitioners, string(p))
 	}
 	j.report.Topics = append(j.report.Topics, t)
 	if t.Marshaler == "custom" {
@@ -296,16 +294,20 @@ func (j *job) examineTopic(ctx context.Context, topic string, r rules) error {
 	if r.AllowKeyChange {
 		complainf = j.report.notef
 	}
-	partitioner, err := j.partitioner(ctx)
+	partitioner, exception, err := j.partitioner(ctx, topic, format)
 	if err != nil {
 		return err
 	}
 	switch {
-	case len(t.Partitioners) == 0:
+	case exception:
+		j.report.notef("Topic %s keeps the partitioner %s, which the relay will store for it. If you build the relay's kafka.Publisher yourself, "+
+			"set its CheckPartitions, and do not wrap it.", topic, partitioner)
+	case slices.Contains(format.Partitioners, partitioner):
+	case len(format.Partitioners) == 0, format.Partitioners[0] == kafka.PartitionerLibrdkafka:
 		complainf("The keys of topic %s fit neither value of kafka.partitioner, so they would move. To accept that, add --allow-key-change.", topic)
-	case !slices.Contains(t.Partitioners, partitioner):
-		complainf("The keys of topic %s would move. Set MILLRACE_KAFKA_PARTITIONER=%s here and for the relays (kafka.PublisherConfig.Partitioner).",
-			topic, t.Partitioners[0])
+	default:
+		complainf("The keys of topic %s would move. Set MILLRACE_KAFKA_PARTITIONER=%s here and for the relays (kafka.PublisherConfig.Partitioner). "+
+			"That moves the keys of any other topic that the outbox has sent to.", topic, t.Partitioners[0])
 	}
 	if format.Keyed == 0 {
 		if format.Records > 0 && format.Partitions == 1 && len(r.Keys) == 0 && !j.keepsPartitions() {

@@ -16,7 +16,7 @@ import (
 //go:embed sql/carrier_slot.sql
 var carrierSlotSQL string
 
-const confirmedPartitionsSQL = `select topic, partitions from {{schema}}.outbox_topic order by topic`
+const confirmedPartitionsSQL = `select topic, {{partitions}} from {{schema}}.outbox_topic order by topic`
 
 // debezium has checks only while Debezium is the carrier, or has left something behind.
 var debezium = subject{

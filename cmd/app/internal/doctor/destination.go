@@ -3,6 +3,9 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -20,10 +23,18 @@ func (e *examination) stored(ctx context.Context) (row destination.Row, known bo
 	return row, err == nil
 }
 
-// partitioner describes the rule by which a relay with these settings would place keys.
+// partitioner describes the rules by which a relay with these settings would place keys.
 func (e *examination) partitioner(ctx context.Context) string {
-	given := string(e.config.Publisher.Partitioner)
-	switch row, known := e.stored(ctx); {
+	row, known := e.stored(ctx)
+	rules := []string{outboxPartitioner(string(e.config.Publisher.Partitioner), row, known)}
+	for _, topic := range slices.Sorted(maps.Keys(row.Exceptions)) {
+		rules = append(rules, fmt.Sprintf("topic %s keeps %s", topic, row.Exceptions[topic]))
+	}
+	return strings.Join(rules, "; ")
+}
+
+func outboxPartitioner(given string, row destination.Row, known bool) string {
+	switch {
 	case given != "" && known && !row.Assumed && row.Partitioner != given:
 		return fmt.Sprintf("%s, which would replace the outbox's %s and move keys", given, row.Partitioner)
 	case given != "":

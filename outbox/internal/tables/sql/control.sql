@@ -5,5 +5,5 @@ select c.version,
        array(select aggregate_type from {{schema}}.outbox_pause where topic is null order by aggregate_type, aggregate_id),
        array(select aggregate_id from {{schema}}.outbox_pause where topic is null order by aggregate_type, aggregate_id),
        array(select topic from {{schema}}.outbox_topic order by topic),
-       array(select partitions from {{schema}}.outbox_topic order by topic)
+       array(select {{partitions}} from {{schema}}.outbox_topic order by topic)
   from {{schema}}.outbox_control c
