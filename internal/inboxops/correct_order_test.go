@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/inboxops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/migrations"
 )
 
 // versioned returns an event of one aggregate, whose id is "v" and its version.
@@ -165,4 +166,23 @@ func TestACorrectionThatTheConsumerMustDecodeComesFromTheBroker(t *testing.T) {
 	require.True(t, corrected.Overtaken)
 	correction.Payload = []byte("decrypted")
 	handle(t, store, correction)
+}
+
+func TestAConsumerAndAnOperatorPlaceACorrectionWithTheirOwnRights(t *testing.T) {
+	t.Parallel()
+	db, dsn := testkit.MigratedDatabase(t)
+	as := func(purpose migrations.Purpose) *inboxops.Store {
+		store, err := inboxops.NewStore(testkit.Open(t, "pgx", testkit.As(t, dsn, purpose)), inboxops.Config{})
+		require.NoError(t, err)
+		return store
+	}
+	consumer, operators := as(migrations.Consumer), as(migrations.Operator)
+	other := versioned(1)
+	other.Consumer = "other"
+	park(t, consumer, other)
+	park(t, consumer, versioned(1))
+	correction, _ := correctAs(t, operators, db, "other", "v1", "c", 2)
+	arrives(t, consumer, correction)
+	require.Equal(t, []string{"c as 1"}, drain(t, consumer, db, 1))
+	require.Equal(t, "2", unappliedVersions(t, db))
 }
