@@ -93,8 +93,8 @@ func (e *erasing) findEverywhere(ctx context.Context, tx *sql.Tx) (events, error
 
 // find adds the aggregate's events and all copies in the tables to ids. A copy can have copies itself.
 //
-// Its first scans statements also read the whole outbox. No index leads to adopt's copies, or to an event that names its aggregate only
-// in its metadata, as one without a version of its own does.
+// scans is the number of statements that also read the whole outbox. No index leads to adopt's copies, or to an event that names its
+// aggregate only in its metadata, as one without a version of its own does.
 func (e *erasing) find(ctx context.Context, tx *sql.Tx, ids []string, scans int) ([]string, error) {
 	all := map[string]bool{}
 	for first := true; first || len(ids) > 0; first, scans = false, scans-1 {

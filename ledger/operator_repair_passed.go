@@ -22,7 +22,7 @@ var repairPassedSQL string
 // ErrPassed means that a repair has left out events because their topic has a newer event of their key. The repair has sent the others.
 var ErrPassed = errors.New("a newer event of their key has passed them, so they could bring back an old state")
 
-// recheckPause is how many times as long as the last search for passed events a repair sends, before it searches again.
+// recheckPause spaces the searches for passed events. After each search, a repair sends for this many times the search's duration.
 const recheckPause = 10
 
 // passing knows which events of a repair are passed.

@@ -17,7 +17,13 @@ type ConnectorConfig struct {
 	//
 	// Name a host, and give each host of a list its port. NewConnector refuses an address that the two drivers take to different servers.
 	//
-	// Without an sslmode, it requires TLS and a trusted certificate, unless all hosts are loopback addresses or sockets.
+	// A parameter such as host or dbname overrides the URL's own part, unless it is empty. The address overrides a service file, which
+	// overrides the environment. But the address cannot lower a service's require or stronger mode. Of two sslmodes in a URL, the
+	// stronger wins. ssl=true means at least require, and never lowers a mode.
+	//
+	// Without an sslmode, the server needs TLS and a trusted certificate. That is verified against sslrootcert or ~/.postgresql/root.crt,
+	// or else as with verify-full. TLS is optional only if all hosts are loopback addresses or sockets, and you name no root certificate.
+	// If verify-ca has no root certificate, the host name is verified too.
 	//
 	// The pool_ parameters have no effect here: set the size on your sql.DB. default_query_exec_mode=exec and simple_protocol work
 	// like binary_parameters=yes.

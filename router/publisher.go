@@ -7,7 +7,8 @@ import (
 )
 
 // Publisher returns the replacement for a long-lived Watermill publisher. It writes to the outbox in the transaction of the message's
-// context, and otherwise commits by itself. Publisher of package pipeline has the details.
+// context. Without one, it commits by itself, or fails inside a handler's transaction or outbox.JoinTx. Publisher of package pipeline
+// has the details.
 //
 // The relay restores metadata that is not text, unless you set PackMetadata. If your broker takes only text, set that.
 func (r *Router) Publisher() message.Publisher {

@@ -53,6 +53,7 @@ func RunBoth(ctx context.Context, router *message.Router, server *http.Server) e
 }
 
 // Start runs the pipeline in the background, and returns once it has started. ctx limits only this wait.
+// If ctx ends first, Start closes the pipeline, which can take as long as a stop.
 // The result stop closes the pipeline. After an error, the pipeline is closed already.
 func Start(ctx context.Context, p *pipeline.Pipeline) (stop func() error, err error) {
 	ended := make(chan error, 1)

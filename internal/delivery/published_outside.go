@@ -42,7 +42,7 @@ func (p *publishedOutside) run(eventID string, handler func() error) error {
 	switch {
 	case !errors.Is(err, enclosing.ErrOutside), errors.Is(err, order.ErrPoisoned): // a poison topic has the event, so it must not come again
 		return err
-	case event.IsPermanent(err): // as a dead letter, the event would never get the message published
+	case event.IsPermanent(err): // a dead letter would not run again after the deploy, so its message would never be published
 		own := strings.Replace(withoutRowData(err), enclosing.ErrOutside.Error(), "that error", 1)
 		err = fmt.Errorf("%w; the handler's result: %s", enclosing.ErrOutside, Escape(own, maxOwnText))
 		p.add(eventID, err)

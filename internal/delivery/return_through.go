@@ -24,8 +24,8 @@ const returnThroughAdvice = "middleware.ReturnThrough(publisher), with the pipel
 var errUnnamed = fmt.Errorf("%w, because they would miss the handler's publisher, the router's decorators and earlier middleware, "+
 	"which may encrypt them: add to this handler %s", ErrReturnRefused, returnThroughAdvice)
 
-// brokerPublishers has Watermill's names for the publishers of brokers. They are refused before they can send. Any other publisher
-// shows only by its first call whether it writes in the transaction.
+// brokerPublishers has Watermill's names for the publishers of brokers. They are refused before they can send. For any other
+// publisher, only its first call shows whether it writes in the transaction.
 var brokerPublishers = []string{
 	"amqp.Publisher", "gochannel.GoChannel", "googlecloud.Publisher", "jetstream.Publisher", "kafka.Publisher", "nats.Publisher",
 	"pgbroker.Publisher", "redisstream.Publisher", "sns.Publisher", "sql.Publisher", "sqs.Publisher",

@@ -1,7 +1,7 @@
 package inbox
 
-// This file stores an event's header.Source as an entry among its headers. So the Source has the readers of the payload, and it goes
-// when the event is done or erased.
+// This file stores an event's header.Source as an entry among its headers. So no further role can read the Source, and it is
+// removed when the event is done or erased.
 
 import (
 	"bytes"

@@ -1,8 +1,9 @@
 package inbox
 
-// A service that passes a message on to a second topic keeps its event_id. If nobody has chosen that id, the service may know nothing of it,
-// and the second message may be an event of its own. But a mirror of the first topic has the same records. So if a consumer reads both
-// topics, an operator must decide. If it has left the first topic, that topic was renamed, and the message is a duplicate.
+// A service that passes a message on to a second topic keeps its event_id. If Millrace has generated that id, the service may not know
+// of it, and the second message may be an event of its own. But a mirror of the first topic has the same records. So if a consumer
+// reads both topics, an operator must decide. If the consumer has left the first topic, that topic was renamed, and the message is a
+// duplicate.
 
 import (
 	"context"

@@ -20,7 +20,7 @@ func (p Partitioners) Of(topic, setting string) string {
 	return cmp.Or(p.Exceptions[topic], setting, p.Outbox)
 }
 
-// Exception returns the partitioner that a topic's records prove, if it is another than own. Otherwise it returns "". fitting are the
+// Exception returns the partitioner that a topic's records prove, if that differs from own. Otherwise it returns "". fitting are the
 // partitioners that fit all records, and keys is the number of different keys.
 func Exception[P ~string](own P, fitting []P, keys int) P {
 	if keys < ExceptionKeys || len(fitting) != 1 || fitting[0] == own {
@@ -58,7 +58,7 @@ func PartitionersOf(ctx context.Context) Partitioners {
 type followKey struct{}
 
 // WithFollow returns a context for messages that go to a publisher of the user's, which may be a wrapper around kafka.Publisher. Only
-// that one calls follow, which adds the outbox's partitioners to a context. So the relays of other brokers run no statement for it.
+// kafka.Publisher calls follow, which adds the outbox's partitioners to a context. So the relays of other brokers run no statement for it.
 func WithFollow(ctx context.Context, follow func(ctx context.Context, topic string) (context.Context, error)) context.Context {
 	return context.WithValue(ctx, followKey{}, follow)
 }

@@ -2,7 +2,7 @@
 // Such a message would commit by itself, once for each attempt.
 //
 // Only the call stack connects the two, so a goroutine that the function has started counts as outside. A transaction pays two atomic
-// loads, and a Publish without a transaction compares its callers' addresses with one. Neither allocates.
+// loads, and a Publish without a transaction searches its callers for one return address. Neither allocates.
 package enclosing
 
 import (
@@ -36,7 +36,7 @@ var refusals = struct {
 //go:noinline
 func Run(fn func() error) (err error) {
 	before := refusals.latest.Load()
-	defer func() { // also after a panic, which would leave the refusals to nobody
+	defer func() { // after a panic too, or its refusals would stay in the map
 		switch {
 		case refusals.latest.Load() == before, !takeRefusals(before), errors.Is(err, ErrOutside):
 		case err == nil:

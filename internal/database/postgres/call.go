@@ -33,7 +33,7 @@ func (l *loan) ender(tx *sql.Tx) func() {
 	}
 }
 
-// Exec is ExecContext. On a pool, it returns at most Grace after ctx has ended, and repeats a serialization failure.
+// Exec is ExecContext. On a pool, it returns at most Grace after ctx has ended, and uses Repeat.
 func Exec(ctx context.Context, on Executor, query string, args ...any) (result sql.Result, err error) {
 	db, ok := on.(*sql.DB)
 	if !ok {
@@ -64,7 +64,7 @@ func OnConn(ctx context.Context, db *sql.DB, use func(context.Context, *sql.Conn
 }
 
 // Query is QueryContext. On a pool, the query and its rows return at most Grace after ctx has ended. A serialization failure
-// before the first row is repeated there.
+// or a deadlock before the first row is repeated there.
 func Query(ctx context.Context, on Querier, query string, args ...any) (rows *Rows, err error) {
 	err = repeatOnPool(ctx, on, func() error {
 		rows, err = queryOnce(ctx, on, query, args)
@@ -132,7 +132,7 @@ func (r *Rows) Close() error {
 	return err
 }
 
-// QueryRow is QueryRowContext with the bound of Query. Scan runs the query. On a pool, it repeats any serialization failure.
+// QueryRow is QueryRowContext with the bound of Query. Scan runs the query. On a pool, it uses Repeat.
 func QueryRow(ctx context.Context, on Querier, query string, args ...any) Row {
 	return Row{func(places []any) error {
 		return repeatOnPool(ctx, on, func() error {

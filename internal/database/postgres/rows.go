@@ -20,7 +20,7 @@ type Executor interface {
 }
 
 // Collect scans each row of a query into a separate T. Without rows the list is empty, not nil. On a pool, it repeats any
-// serialization failure.
+// serialization failure or deadlock.
 func Collect[T any](ctx context.Context, db Querier, places func(*T) []any, query string, args ...any) ([]T, error) {
 	var list []T
 	err := repeatOnPool(ctx, db, func() error {

@@ -1,8 +1,8 @@
 package order
 
 // A deadline on the message's context may be a time limit of middleware, or one that the handler has set for a step of its own. Both look
-// the same afterwards. But context.WithTimeout asks its parent for the deadline, and a context with a deadline answers that itself. So a
-// question that comes from the handler passes all its middleware only if that has set no deadline.
+// the same afterwards. But context.WithTimeout asks its parent for the deadline, and a context with a deadline answers without asking
+// further. So the handler's question reaches Deadlines only if no middleware has set a deadline.
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/callers"
 )
 
-// maxAskers limits the call stacks that one run keeps. One of the handler is enough, and few middleware ask before it.
+// maxAskers limits the call stacks that one run keeps. One stack of the handler is enough, and few middleware ask before it.
 const maxAskers = 4
 
 // Deadlines is the context of one run of a handler and its middleware.
@@ -75,8 +75,8 @@ func isTimeout(frame runtime.Frame) bool {
 // RunHandler calls a user's handler, behind all its middleware. Its frame shows on the call stack where that handler begins.
 func RunHandler(run func()) { run() }
 
-// splitAtHandler returns the frames of the handler and of its middleware. If the handler's begin does not show, all count as middleware.
-// That is so on another goroutine, and for a handler of Watermill's AddHandler, which has no frame of Watermill before it.
+// splitAtHandler returns the frames of the handler and of its middleware. If no frame marks the handler's start, all count as
+// middleware. That happens on another goroutine, and with Watermill's AddHandler, which does not wrap the handler.
 func splitAtHandler(frames []runtime.Frame) (handler, middleware []runtime.Frame) {
 	at := slices.IndexFunc(frames, func(frame runtime.Frame) bool {
 		return strings.HasSuffix(frame.Function, "/order.RunHandler") || strings.Contains(frame.Function, "(*Router).AddConsumerHandler.func")

@@ -1,8 +1,8 @@
 package order
 
 // Where Millrace adds a consumer's middleware itself, it can stand at both ends of that middleware, and so sees each hidden failure and
-// each repeat. It rolls the transaction back if Watermill's middleware is the cause. Of other middleware it only warns, because that may
-// have rolled back to a savepoint.
+// each repeat. It rolls the transaction back if Watermill's middleware is the cause. For other middleware it only logs, because such
+// middleware may have rolled back to a savepoint.
 
 import (
 	"database/sql"
