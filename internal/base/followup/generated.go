@@ -2,12 +2,11 @@ package followup
 
 import (
 	"database/sql"
-	"encoding/hex"
 	"slices"
 	"unsafe"
+	"uuid"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 )
 
 const (
@@ -19,13 +18,8 @@ const (
 // The value cannot tell, because a user may choose a UUIDv7 too. A mark in the metadata would be stored, and one in the context would
 // be replaced.
 func NewID() (messageUUID, eventID string) {
-	id := uuid.Must(uuid.NewV7())
-	var buffer [2 * idLength]byte
-	text := hex.AppendEncode(buffer[:0], id[:4])
-	for _, part := range [][]byte{id[4:6], id[6:8], id[8:10], id[10:]} {
-		text = hex.AppendEncode(append(text, '-'), part)
-	}
-	both := string(append(text, text...))
+	id := uuid.NewV7().String()
+	both := id + id
 	return both[:idLength], both[idLength:]
 }
 

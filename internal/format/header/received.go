@@ -2,9 +2,9 @@ package header
 
 import (
 	"strings"
+	"uuid"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/event"
 )
@@ -23,7 +23,7 @@ const (
 // AssignID returns an event_id for an event whose publisher has chosen none. Such an id is recognisable wherever it is read. It is a
 // UUID of version 8 with the time of a UUIDv7, the signature, and 12 random digits, which the caller may replace.
 func AssignID() string {
-	id := uuid.Must(uuid.NewV7()).String()
+	id := uuid.NewV7().String()
 	return id[:14] + "8" + id[15:18] + signature + id[24:]
 }
 
