@@ -12,7 +12,7 @@ import (
 )
 
 // version is the release that this code belongs to. A program that is built from a clone has none in its build information.
-const version = "0.14.0"
+const version = "0.15.0"
 
 // Lifecycle logs the stages of one service. A nil Lifecycle logs nothing.
 type Lifecycle struct {
