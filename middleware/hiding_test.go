@@ -148,6 +148,26 @@ func TestSuchMiddlewareIsLeftAloneWhereItCannotHarm(t *testing.T) {
 	require.Equal(testkit.Promise(t), 4, r.effects())
 }
 
+func TestAPlainRetryIsLeftAloneAfterManyEventsThatNeverReachedIt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	filter := func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			if len(msg.Payload) == 0 {
+				return nil, nil
+			}
+			return h(msg)
+		}
+	}
+	deliver := r.behindDedup(withoutEvents(write), filter, wmiddleware.Retry{MaxRetries: 1}.Middleware)
+	for range 101 {
+		deliver("")
+	}
+	deliver("x")
+	deliver("x")
+	require.Equal(testkit.Promise(t), 2, r.effects())
+}
+
 func TestCheckOrderRefusesIgnoreErrorsAndDuplicatorAfterDedup(t *testing.T) {
 	t.Parallel()
 	dedup := middleware.Dedup{}.Middleware

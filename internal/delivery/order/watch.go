@@ -159,7 +159,7 @@ type probe struct {
 	context.Context //nolint:containedctx // it is a context
 
 	mu                 sync.Mutex
-	sleeps             bool // it reads no call stack before it is asked for the transaction
+	sleeps             bool // it reads no whole call stack until Retry calls Done, or it is asked for the transaction
 	kinds              Kind
 	unseen             Kind // those of kinds whose harm the probe cannot see
 	seenRetries        int  // how many of Watermill's Retry call Done on the probe
@@ -192,7 +192,8 @@ func (p *probe) verdict(e inbox.Event, repeated bool) error {
 func (p *probe) Done() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.sleeps {
+	// A Retry whose call the probe had slept through would look like one behind a Timeout.
+	if p.sleeps = p.sleeps && ofFrame(callers.Nearest()) != Retry; p.sleeps {
 		return p.Context.Done()
 	}
 	frames := inside(callers.Frames())

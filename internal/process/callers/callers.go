@@ -9,6 +9,15 @@ import "runtime"
 // Frames returns the callers of the function that calls Frames, innermost first.
 func Frames() []runtime.Frame { return capture().Frames() }
 
+// Nearest returns the first of Frames, at a small part of the cost.
+func Nearest() runtime.Frame {
+	const skipped = 3 // runtime.Callers, Nearest, and the function that asks
+	var counter [1]uintptr
+	runtime.Callers(skipped, counter[:])
+	frame, _ := runtime.CallersFrames(counter[:]).Next()
+	return frame
+}
+
 // Stack is a call stack whose names have not been looked up, which is most of the work.
 type Stack []uintptr
 
