@@ -20,8 +20,8 @@ import (
 //
 // If a time limits the retries and both delays have their defaults, rounds can come early. One event for each error keeps short delays,
 // and a success after two failed rounds ends the delay of up to two events with the same error. An event that was parked after a
-// failure then runs once in each round. For five minutes after a parked event with its error has succeeded in this process, its rounds
-// have all the attempts of Retry. With MaxRounds or with other delays, no round is early, and each has all attempts.
+// failure then runs once in each round. It gets all the attempts of Retry if its error changes, and for five minutes after a parked event
+// with its error has succeeded in this process. With MaxRounds or with other delays, no round is early, and each has all attempts.
 //
 // A permanent error makes a dead letter at once. A replayed dead letter gets the whole time again, or with MaxRounds only one round.
 type Park struct {

@@ -86,6 +86,14 @@ func TestAParkedEventRunsOnceInARoundUntilOneWithItsErrorSucceeds(t *testing.T) 
 	require.Equal(t, 1, r.next("hopeless", errHopeless))
 }
 
+func TestARoundHasAllAttemptsIfItsErrorIsNew(t *testing.T) {
+	t.Parallel()
+	r := newRounds(t, middleware.Park{For: time.Hour})
+	r.first("e1", errUnavailable)
+	require.Equal(t, 4, r.next("e1", errors.New("request 17 has met a stale connection")))
+	require.Equal(t, 1, r.next("e1", errors.New("request 18 has met a stale connection")))
+}
+
 func TestCountedRoundsAndOwnDelaysKeepAllAttempts(t *testing.T) {
 	t.Parallel()
 	for _, park := range []middleware.Park{{MaxRounds: 3}, {For: time.Hour, MaxDelay: time.Hour}} {
