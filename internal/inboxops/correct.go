@@ -218,7 +218,7 @@ type source struct {
 	state                string
 	payloadHash, keyHash []byte
 	isOwnTopic           bool
-	isDecoded            bool   // the consumer has got other bytes than the outbox has
+	isDecoded            bool   // the consumer has got other bytes than were published
 	headers              []byte // as stored
 }
 

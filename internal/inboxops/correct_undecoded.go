@@ -10,6 +10,9 @@ import (
 
 // undoDecoding prepares a correction of d for the broker. A user's Unmarshaler may have decrypted the metadata that the correction has
 // copied, so the headers of d's record replace it. stored is the column headers of d's row.
+//
+// A header that the Unmarshaler has consumed may describe the old payload, as an encoding, a nonce or a signature does. So such headers
+// return only if the Unmarshaler has also added metadata, which it may have made from them.
 func (d DeadLetter) undoDecoding(correction *message.Message, stored []byte) error {
 	source, err := inbox.DecodeSource(stored, d.Payload)
 	if source == nil {
@@ -17,7 +20,7 @@ func (d DeadLetter) undoDecoding(correction *message.Message, stored []byte) err
 	}
 	record := &message.Message{Metadata: source.Headers}
 	header.Unpack(record)
-	m := correction.Metadata
+	m, hasAdded := correction.Metadata, false
 	for name, decoded := range d.Headers {
 		switch name {
 		case event.AggregateTypeKey, event.AggregateIDKey, event.AggregateVersionKey, event.PartitionKeyKey: // the outbox orders by these
@@ -30,11 +33,12 @@ func (d DeadLetter) undoDecoding(correction *message.Message, stored []byte) err
 			m[name] = value
 		} else {
 			delete(m, name)
+			hasAdded = hasAdded || name != header.ReceivedKey && name != header.OtherHeadersKey // a consumer adds these two
 		}
 	}
 	for name, value := range record.Metadata {
 		_, kept := d.Headers[name]
-		if _, has := m[name]; !kept && !has { // the Unmarshaler has consumed it
+		if _, has := m[name]; hasAdded && !kept && !has { // the Unmarshaler has consumed it
 			m[name] = value
 		}
 	}

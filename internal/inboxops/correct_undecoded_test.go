@@ -30,3 +30,38 @@ func TestAPublishedCorrectionHasNoDecryptedMetadata(t *testing.T) {
 		require.Contains(t, metadata, entry)
 	}
 }
+
+func TestAPublishedCorrectionLacksAHeaderThatDescribesTheOldPayload(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	writesOrders(t, db)
+	e := order("e-1")
+	e.Source = &header.Source{Value: []byte("compressed"), Headers: maps.Clone(e.Headers)}
+	e.Source.Headers["encoding"], e.Headers[header.ReceivedKey] = "gzip", e.ID
+	bury(t, store, e)
+	_, err := store.Correct(t.Context(), inboxops.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, contextPublisher(t), operator)
+	require.NoError(t, err)
+	metadata := testkit.Scan[string](t, db, "select metadata from millrace.outbox where event_id = 'e-2'")
+	require.NotContains(t, metadata, "gzip")
+	require.Contains(t, metadata, `"colour": "red"`)
+}
+
+func TestTheRecordTellsWhetherAnOriginalThatTheOutboxLacksWasDecoded(t *testing.T) {
+	t.Parallel()
+	for name, decoded := range map[string]bool{"decoded": true, "unchanged": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			store, db := newStore(t)
+			e := versioned(1)
+			e.Source = &header.Source{Value: e.Payload, Headers: e.Headers}
+			if decoded {
+				e.Source.Value = []byte("encrypted")
+			}
+			park(t, store, e)
+			_, corrected := correctAs(t, store, db, e.Consumer, e.ID, "c", 2)
+			require.Equal(t, decoded, corrected.Overtaken)
+			isStored := testkit.Scan[bool](t, db, "select exists (select from millrace.inbox where event_id = 'c')")
+			require.Equal(t, !decoded, isStored, "a stored correction passes no Unmarshaler")
+		})
+	}
+}
