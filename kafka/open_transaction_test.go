@@ -33,13 +33,15 @@ func TestStartNewestGetsAllOfAnOpenTransaction(t *testing.T) {
 	}
 }
 
-func TestAnInspectionSeesOnlyCommittedRecords(t *testing.T) {
+func TestAnInspectionSeesTheRecordsThatAConsumerMayGet(t *testing.T) {
 	t.Parallel()
 	topic := newTopic(t, shared, 1, nil)
-	testkit.BeginKafka(t, shared.Brokers, &kgo.Record{Topic: topic})(kgo.TryCommit)
+	testkit.BeginKafka(t, shared.Brokers, &kgo.Record{Topic: topic, Key: []byte("committed")})(kgo.TryCommit)
 	testkit.BeginKafka(t, shared.Brokers, &kgo.Record{Topic: topic})(kgo.TryAbort)
-	testkit.BeginKafka(t, shared.Brokers, &kgo.Record{Topic: topic})
+	testkit.BeginKafka(t, shared.Brokers, &kgo.Record{Topic: topic, Key: []byte("open")})
+	produceRaw(t, shared, &kgo.Record{Topic: topic, Key: []byte("behind")})
 	format, err := kafka.InspectTopic(t.Context(), shared, topic, nil)
 	require.NoError(t, err)
-	require.Equal(t, 1, format.Records)
+	require.Equal(t, 3, format.Keys)
+	require.Equal(t, 3, format.Records, "the aborted record does not count")
 }

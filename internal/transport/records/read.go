@@ -37,10 +37,11 @@ func (e *TopicError) Unwrap() error { return e.Err }
 type Reader struct {
 	Options  []kgo.Opt     // of the connection; they may also limit the size of a fetch
 	Patience time.Duration // for which Kafka may deliver nothing; 0 = until the context ends
+	Open     bool          // also read open transactions and the records behind them, as with Written
 }
 
 // Read calls visit for each record in the spans, in order for each partition. It returns the first error of visit, a *TopicError, or
-// the error of ctx. A span that ends after the stable offset makes Read wait for the transaction.
+// the error of ctx. Without Open, a span that ends after the stable offset makes Read wait for the transaction.
 func (r Reader) Read(ctx context.Context, spans map[Partition]Span, visit func(*kgo.Record) error) error {
 	from, unread := map[string]map[int32]kgo.Offset{}, maps.Clone(spans)
 	maps.DeleteFunc(unread, func(_ Partition, span Span) bool { return span.First >= span.Below })
@@ -53,8 +54,12 @@ func (r Reader) Read(ctx context.Context, spans map[Partition]Span, visit func(*
 		}
 		from[p.Topic][p.Number] = kgo.NewOffset().At(span.First)
 	}
+	view := Committed
+	if r.Open {
+		view = Written
+	}
 	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{kgo.FetchMaxWait(fetchWait), kgo.FetchMaxBytes(fetchBytes)}, r.Options,
-		Committed(kgo.ConsumePartitions(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())))...)
+		view(kgo.ConsumePartitions(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())))...)
 	if err != nil {
 		return err
 	}
