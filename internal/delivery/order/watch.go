@@ -2,7 +2,7 @@ package order
 
 // Middleware inside the transaction can turn a failure into a success, which would commit the failed handler's writes. This file finds
 // that while the handler runs: the message gets a probe as its context, which reads the call stack of everyone who uses it. That is slow,
-// so only a handler's first calls are watched, unless they show such middleware. unseen.go has the middleware that acts unseen.
+// so only a handler's first calls are watched, unless they show such middleware. unseen.go handles what the probe cannot see.
 
 import (
 	"cmp"
