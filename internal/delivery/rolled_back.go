@@ -7,30 +7,17 @@ import (
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/millrace-go/millrace/internal/base/followup"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-// countPublished begins the count for a run of the handler, and returns the Completer that counts.
-func (d *Delivery) countPublished(next followup.Completer) followup.Completer {
+// publishedCounter returns the counter for the runs of the handler.
+func (d *Delivery) publishedCounter() *atomic.Int64 {
 	if d.lastPublished == nil {
-		return next
+		return new(atomic.Int64)
 	}
-	d.lastPublished.Store(0)
-	return countingCompleter{next, d.lastPublished}
-}
-
-type countingCompleter struct {
-	followup.Completer
-	count *atomic.Int64
-}
-
-func (c countingCompleter) Complete(topic string, msg *message.Message) {
-	c.count.Add(1)
-	c.Completer.Complete(topic, msg)
+	return d.lastPublished
 }
 
 // rolledBack returns how many events the last run of a failed delivery has published.
