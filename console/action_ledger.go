@@ -86,7 +86,7 @@ func warnOfPassed(ch *change, plan ledger.RepairReport, override bool) {
 		names = append(names, e.EventID+" ("+e.Detail+")")
 	}
 	ch.Warnings = append(ch.Warnings, "The repair leaves out "+prose.Count(plan.Passed, "event")+" that a newer one of their key has passed, such as "+
-		strings.Join(names, ", ")+". They could bring back an old state, and their findings stay open. Handlers that add up or compare versions need them.")
+		strings.Join(names, ", ")+". They could bring back an old state, and their findings stay open. Handlers that add up amounts or compare versions need them.")
 	ch.Override = ch.page.Link(ch.page.Name, "override", 1)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/ledger/internal/sending"
 )
@@ -109,6 +110,6 @@ func (r RepairReport) passedError() error {
 	if r.Passed == 0 {
 		return nil
 	}
-	return fmt.Errorf("%d events were not sent: %w. If your handlers add up or compare versions, they need these events: repair again with "+
-		"--override (RepairRequest.Override). Otherwise explain their findings", r.Passed, ErrPassed)
+	return fmt.Errorf("the repair has left out %s: %w. If your handlers add up amounts or compare versions, they need these events: repair again with "+
+		"--override (RepairRequest.Override). Otherwise explain their findings", prose.Count(r.Passed, "event"), ErrPassed)
 }

@@ -198,9 +198,8 @@ func (c *ConsumerCollector) beginCounters(consumer string) {
 	for _, class := range retriedClasses {
 		c.retries.WithLabelValues(consumer, class)
 		c.ended.WithLabelValues(consumer, inbox.StateParked, class)
-		c.ended.WithLabelValues(consumer, inbox.StateDead, class)
 	}
-	for _, class := range []string{inbox.ClassPermanent, inbox.ClassUndecodable, inbox.ClassCrash, delivery.ClassSetAside} {
+	for _, class := range delivery.Classes() {
 		c.ended.WithLabelValues(consumer, inbox.StateDead, class)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // withheldReason is the value of header.WithheldKey.
 const withheldReason = "the Unmarshaler may have decrypted this event, and the inbox lacks its record's bytes, because a refill, " +
-	`a correction or a release before 0.15.0 has stored it: use "millrace dlq replay"`
+	`a correction or an older release has stored it: use "millrace dlq replay"`
 
 var errWithheld = errors.New(`the dead-letter record was put back, but lacks its event's payload: use "millrace dlq replay"`)
 

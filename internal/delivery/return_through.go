@@ -19,7 +19,7 @@ import (
 // ErrReturnRefused is in each error that says that a handler's ReturnThrough is missing or unfit. No event is at fault, so the events wait.
 var ErrReturnRefused = errors.New("returned messages are refused")
 
-const returnThroughAdvice = "middleware.ReturnThrough(publisher), with the pipeline's Publisher inside all your decorators"
+const returnThroughAdvice = "middleware.ReturnThrough(publisher), with the pipeline's Publisher wrapped in all your decorators"
 
 var errUnnamed = fmt.Errorf("%w, because they would miss the handler's publisher, the router's decorators and earlier middleware, "+
 	"which may encrypt them: add to this handler %s", ErrReturnRefused, returnThroughAdvice)

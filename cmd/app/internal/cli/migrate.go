@@ -49,8 +49,8 @@ func newMigrateUp(a *app) *cobra.Command {
 		Short: "Apply the pending migrations",
 		Long: `Applies pending migrations. If tables were emptied, it puts back the rows that Millrace needs. Several processes may run
 it at once, also through a pooler. While a table is in use, it lets writers pass and tries again. If requests
-always overlap, their table is never free: then set --lock-wait. It waits up to 5 seconds for running handlers. If
-yours take longer, run "consumer pause" first and "consumer resume" afterwards.
+always overlap, their table is never free: then set --lock-wait. By default, it waits up to 5 seconds for running
+handlers. If yours take longer, run "consumer pause" first and "consumer resume" afterwards.
 
 A new outbox has one shard, so each partition gets its events in the order of their Publish calls. An existing outbox
 keeps its shards.
