@@ -47,7 +47,9 @@ type Event struct {
 type Attribute func(*message.Message)
 
 // New returns a message that is an event, with KindFact and schema version 1. It generates a UUIDv7, which is both the event_id and the
-// message UUID. In a handler, pass [FollowUp]. You do not need New with a handlers.Event, whose Publish builds the message.
+// message UUID. You do not need New with a handlers.Event, whose Publish builds the message.
+//
+// In a handler, pass [FollowUp]. Otherwise Publish can replace the id, and an id that you have stored before names no event.
 //
 // A nil payload is a tombstone, Kafka's mark for a deleted key. It stays distinct from an empty payload all the way to Kafka.
 func New(eventType string, payload []byte, attributes ...Attribute) *message.Message {

@@ -21,8 +21,9 @@ var ErrReturnRefused = errors.New("returned messages are refused")
 
 const returnThroughAdvice = "middleware.ReturnThrough(publisher), with the pipeline's Publisher wrapped in all your decorators"
 
-var errUnnamed = fmt.Errorf("%w, because they would miss the handler's publisher, the router's decorators and earlier middleware, "+
-	"which may encrypt them: add to this handler %s", ErrReturnRefused, returnThroughAdvice)
+// errUnnamed begins with the remedy, because tables cut long errors.
+var errUnnamed = fmt.Errorf("add to this handler %s: %w, because they would miss the handler's publisher, the router's decorators "+
+	"and earlier middleware, which may encrypt them", returnThroughAdvice, ErrReturnRefused)
 
 // brokerPublishers has Watermill's names for the publishers of brokers. They are refused before they can send. For any other
 // publisher, only its first call shows whether it writes in the transaction.

@@ -17,10 +17,10 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// ErrOutside is the error of a refused Publish, and of the transaction around it.
-var ErrOutside = fmt.Errorf("%w in the context of a message that was published inside a handler or JoinTx, so it would survive a rollback: "+
-	"give it the function's context with message.NewMessageWithContext or CopyWithContext; if it must stay, or is for another database, "+
-	"publish it inside outbox.IndependentTx, with the context of that call", event.ErrNoTx)
+// ErrOutside is the error of a refused Publish, and of the transaction around it. It begins with the remedy, because tables cut long errors.
+var ErrOutside = fmt.Errorf("give the message its function's context, with message.NewMessageWithContext or CopyWithContext. "+
+	"Inside a handler or JoinTx, it would otherwise survive a rollback. If it must, or is for another database, "+
+	"publish it inside outbox.IndependentTx with that call's context: %w", event.ErrNoTx)
 
 // refusals is global, because a message without a context leads to no transaction. Each Run takes its own out again.
 var refusals = struct {
