@@ -67,7 +67,7 @@ func TestNoEventDoesNotPassInsideAnOpenTransaction(t *testing.T) {
 	t.Parallel()
 	said := runMocked(func(m *mocked, kit *millracetest.Kit) {
 		tx, err := kit.DB().Begin()
-		assert.NoError(t, err)
+		require.NoError(m, err)
 		m.Cleanup(func() { assert.NoError(t, tx.Rollback()) })
 		kit.Commits(func() error { return checkOut(event.ContextWithTx(t.Context(), tx), kit, nil) })
 	})
@@ -91,7 +91,7 @@ func TestTheKitDoesNotWaitForAHandlerThatHasEndedTheTest(t *testing.T) {
 	began := time.Now()
 	said := runMocked(func(m *mocked, kit *millracetest.Kit) {
 		subscriber, err := kit.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
-		assert.NoError(t, err)
+		require.NoError(m, err)
 		router := message.NewDefaultRouter(nil)
 		router.AddConsumerHandler("bill", "orders", subscriber, func(*message.Message) error {
 			m.Errorf("unexpected call. ")

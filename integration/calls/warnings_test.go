@@ -48,7 +48,7 @@ func TestRegistrationWarnsOrRefuses(t *testing.T) {
 	type hidden struct{ declined bool }
 	type inner struct{ ID string }
 	type formatted struct {
-		At time.Time `json:",format:unix"` //nolint:staticcheck // encoding/json refuses it
+		At time.Time `json:",format:unix"`
 	}
 	type whole struct {
 		inner

@@ -182,7 +182,9 @@ func consume(t *testing.T, p *pipeline.Pipeline, w way, handler message.NoPublis
 		require.NoError(t, err)
 		rt.AddMiddleware(p.Middleware, middleware.ReturnThrough(p.Publisher()))
 		rt.AddHandler("follow", "things", things, "returned", p.Publisher(), returning)
-		defer testkit.Run(t, rt)
+		testkit.Run(t, p)
+		testkit.Run(t, rt)
+		return
 	}
 	testkit.Run(t, p)
 }

@@ -55,7 +55,7 @@ func (p *publishedOutside) run(eventID string, handler func() error) error {
 // hasOtherCause reports whether err wraps an error besides the refusal.
 func hasOtherCause(err error) bool {
 	return slices.ContainsFunc(unwrapAll(err), func(e error) bool {
-		return !errors.Is(e, enclosing.ErrOutside) && !errors.Is(enclosing.ErrOutside, e) // neither around the refusal nor inside it
+		return !errors.Is(e, event.ErrNoTx) // the refusal wraps that error, so this leaves out the errors around it and inside it
 	})
 }
 

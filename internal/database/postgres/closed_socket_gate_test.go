@@ -57,10 +57,10 @@ func TestTheConnectorKeepsTheIdleConnectionOfACancelledStatement(t *testing.T) {
 	defer statement.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() {
+	go func(statement *sql.Stmt) {
 		_, err := statement.ExecContext(ctx)
 		ended <- err
-	}()
+	}(statement)
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, admin, "select exists (select from pg_stat_activity where pid = $1 and wait_event = 'PgSleep')", pid)
 	}, patience, 20*time.Millisecond)

@@ -160,20 +160,26 @@ func typeName(v reflect.Value) string {
 
 // field follows a path of fields, through pointers and interfaces. It returns the zero Value if it meets nil or a field is missing.
 func field(v reflect.Value, path ...string) reflect.Value {
+	v = indirect(v)
+	for _, name := range path {
+		if v.Kind() != reflect.Struct {
+			return reflect.Value{}
+		}
+		described, ok := v.Type().FieldByName(name)
+		if !ok {
+			return reflect.Value{}
+		}
+		next, _ := v.FieldByIndexErr(described.Index) // at an embedded nil, next is the zero Value
+		v = indirect(next)
+	}
+	return v
+}
+
+func indirect(v reflect.Value) reflect.Value {
 	for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
 		v = v.Elem()
 	}
-	if len(path) == 0 {
-		return v
-	}
-	if v.Kind() == reflect.Struct {
-		if described, ok := v.Type().FieldByName(path[0]); ok {
-			if next, err := v.FieldByIndexErr(described.Index); err == nil { // it fails at an embedded nil
-				return field(next, path[1:]...)
-			}
-		}
-	}
-	return reflect.Value{}
+	return v
 }
 
 // is reports whether the path leads to a bool with this value.
