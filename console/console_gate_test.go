@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/internal/admin/redelivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -278,9 +279,9 @@ func TestAPassedEventIsSentOnlyWithAnOverride(t *testing.T) {
 	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
 	require.NoError(t, err)
 	defer publisher.Close()
-	request := ledger.RepairRequest{EventIDs: []string{"new"}}
+	request := redelivery.RepairRequest{EventIDs: []string{"new"}}
 	request.By.Actor, request.By.Reason = "ann", "why"
-	_, err = l.Repair(t.Context(), publisher, request)
+	_, err = redelivery.Of(l).Repair(t.Context(), publisher, request)
 	require.NoError(t, err)
 
 	s.serve(s.db, console.Config{Publisher: publisher})

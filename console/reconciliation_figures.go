@@ -1,7 +1,7 @@
 package console
 
 import (
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -14,7 +14,7 @@ type figure struct {
 // Figures returns the run's categories. It splits those events off "not yet handled" that no consumer will handle by itself.
 func (v reconciliationPage) Figures() []figure {
 	categories, states := v.Report.Categories, v.Report.States
-	dead, unread, expired := states[ledgerdb.StateDead], states[ledgerdb.StateNoConsumer], states[ledgerdb.StateExpired]
+	dead, unread, expired := states[reconciliation.StateDead], states[reconciliation.StateNoConsumer], states[reconciliation.StateExpired]
 	figures := []figure{
 		{"Handled", categories[ledger.Consumed]},
 		{"Not sent yet", categories[ledger.NotPublished]},

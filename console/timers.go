@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
 func (c *console) cancelTimer(ctx context.Context, ch *change) error {

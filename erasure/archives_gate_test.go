@@ -14,9 +14,9 @@ import (
 
 	"github.com/millrace-go/millrace/erasure"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/retire"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/format/archive"
-	"github.com/millrace-go/millrace/internal/retentionops"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -99,9 +99,9 @@ func TestAnArchiveWithoutFilesIsNotMissing(t *testing.T) {
 func TestAnArchiveOutlivesItsCleanerUntilAPersonSaysThatItIsGone(t *testing.T) {
 	t.Parallel()
 	r, _ := archived(t)
-	operator := retentionops.Operator{DB: r.db}
+	operator := retire.Operator{DB: r.db}
 	require.NoError(t, operator.ForgetCleaner(t.Context(), r.text("select name from millrace.retention_cleaner"), by, false))
-	require.ErrorIs(t, operator.ForgetArchive(t.Context(), r.dir, by, false), retentionops.ErrArchiveExists)
+	require.ErrorIs(t, operator.ForgetArchive(t.Context(), r.dir, by, false), retire.ErrArchiveExists)
 	_, err := erasure.Erase(t.Context(), r.eraser, customer, by)
 	require.NoError(t, err)
 	require.Empty(t, r.holders(secret))

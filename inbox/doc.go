@@ -42,7 +42,7 @@
 package inbox
 
 // This package only declares and documents what users call. The work is done by the engine, internal/inbox, and by the operator's
-// code, internal/inboxops.
+// code, internal/admin/inboxops.
 //
 // go doc hides the fields of an alias for another package's type. So each struct is declared here again, and converted. The compiler
 // checks such a conversion only if the fields have identical types. That is why the small structs inside others, such as Cursor, are

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -42,11 +42,11 @@ func TestAnEventIsWrittenForEachOperationThatHasNoneAndOnlyOnce(t *testing.T) {
 	}
 	request := ledger.IntendRequest{By: operator}
 	_, err := s.ledger(config).Intend(t.Context(), request, func(context.Context, *sql.Tx, ledger.Intent) error { return nil })
-	require.ErrorIs(t, err, ledgerdb.ErrNotIntended)
+	require.ErrorIs(t, err, reconciliation.ErrNotIntended)
 	gone := request
 	gone.OperationIDs = []string{value[string](s, `select id::text from operation where aggregate_id = 'o2' and version = 2`)}
 	_, err = s.ledger(config).Intend(t.Context(), gone, write("2"))
-	require.ErrorIs(t, err, ledgerdb.ErrNotIntended, "it would take effect twice")
+	require.ErrorIs(t, err, reconciliation.ErrNotIntended, "it would take effect twice")
 	require.Equal(t, 5, value[int](s, `select count(*) from millrace.outbox`), "nothing of that is written")
 	calls = 0
 
@@ -65,5 +65,5 @@ func TestAnEventIsWrittenForEachOperationThatHasNoneAndOnlyOnce(t *testing.T) {
 
 	gone.OperationIDs = []string{"unknown"}
 	_, err = s.ledger(config).Intend(t.Context(), gone, write(""))
-	require.ErrorIs(t, err, ledgerdb.ErrNotFound)
+	require.ErrorIs(t, err, reconciliation.ErrNotFound)
 }

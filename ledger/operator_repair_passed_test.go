@@ -9,13 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/admin/redelivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 )
 
 // passed lists the passed events of a report, each with the event that has passed it.
-func passed(report ledger.RepairReport) (list []string) {
+func passed(report redelivery.RepairReport) (list []string) {
 	for _, e := range report.PassedEvents {
 		list = append(list, e.EventID+" "+e.Detail)
 	}
@@ -43,22 +44,22 @@ func TestARepairLeavesOutEventsThatANewerOneHasPassed(t *testing.T) {
 	s.run(s.bare())
 
 	want := []string{"price0-v1 passed by price0-v3", "price0-v2 passed by price0-v3"}
-	plan, err := s.ledgerAs(migrations.Operator).PlanRepair(t.Context(), ledger.RepairRequest{})
+	plan, err := redelivery.Of(s.ledgerAs(migrations.Operator)).PlanRepair(t.Context(), redelivery.RepairRequest{})
 	require.NoError(t, err)
 	require.Equal(t, want, passed(plan))
 	require.Equal(t, []int64{5, 3, 2, 2}, []int64{plan.Found, plan.Count, plan.Skipped, plan.Passed})
 
-	l, request := s.ledgerAs(migrations.Reconcile), ledger.RepairRequest{By: operator, PerSecond: 1e6}
+	l, request := redelivery.Of(s.ledgerAs(migrations.Reconcile)), redelivery.RepairRequest{By: operator, PerSecond: 1e6}
 	report, err := l.Repair(t.Context(), s.publisher(), request)
-	require.ErrorIs(t, err, ledger.ErrPassed)
+	require.ErrorIs(t, err, redelivery.ErrPassed)
 	require.Equal(testkit.Promise(t), []string{"keyless", "payment0-v1", "payment0-v2"}, sent(report))
 	require.Equal(t, want, passed(report))
 	require.Equal(t, []string{"price0-v1", "price0-v2"}, missing(s.run(s.bare())))
 
 	request.EventIDs = []string{"price0-v1"}
 	_, err = l.Repair(t.Context(), s.publisher(), request)
-	require.ErrorIs(t, err, ledger.ErrPassed, "a name is no override")
-	require.Equal(t, []string{"price0-v1", "price0-v2"}, sent(s.repair(s.bare(), ledger.RepairRequest{Override: true})))
+	require.ErrorIs(t, err, redelivery.ErrPassed, "a name is no override")
+	require.Equal(t, []string{"price0-v1", "price0-v2"}, sent(s.repair(s.bare(), redelivery.RepairRequest{Override: true})))
 	require.Equal(t, 1, value[int](s, `select count(*) from millrace.audit where detail @> '{"override": true}'`))
 	require.Empty(t, missing(s.run(s.bare())))
 }
@@ -81,8 +82,8 @@ func TestOnlyAnEventThatIsNewerAndWasSentLaterPasses(t *testing.T) {
 			c.first.id, c.second.id = "first", "second"
 			s.writeReceipted(c.first, c.second)
 			s.run(s.bare())
-			s.repair(s.bare(), ledger.RepairRequest{EventIDs: []string{c.resent}})
-			plan, err := s.ledger(s.bare()).PlanRepair(t.Context(), ledger.RepairRequest{})
+			s.repair(s.bare(), redelivery.RepairRequest{EventIDs: []string{c.resent}})
+			plan, err := redelivery.Of(s.ledger(s.bare())).PlanRepair(t.Context(), redelivery.RepairRequest{})
 			require.NoError(t, err)
 			require.Equal(t, c.want, passed(plan))
 		})
@@ -107,12 +108,12 @@ func TestAnEventThatIsPassedDuringTheRepairIsLeftOut(t *testing.T) {
 	s.run(s.bare())
 	began := time.Now()
 	publisher := interleaving{s.publisher(), func() {
-		slowSend := time.After(ledger.RecheckPause * time.Since(began)) // it outlasts the pause after any search so far
+		slowSend := time.After(redelivery.RecheckPause * time.Since(began)) // it outlasts the pause after any search so far
 		s.writeReceipted(receipted{id: "newer", at: 3000})
 		<-slowSend
 	}}
-	report, err := s.ledger(s.bare()).Repair(t.Context(), publisher, ledger.RepairRequest{By: operator, PerSecond: 1e6})
-	require.ErrorIs(t, err, ledger.ErrPassed)
+	report, err := redelivery.Of(s.ledger(s.bare())).Repair(t.Context(), publisher, redelivery.RepairRequest{By: operator, PerSecond: 1e6})
+	require.ErrorIs(t, err, redelivery.ErrPassed)
 	require.Equal(t, []string{"first"}, sent(report))
 	require.Equal(t, []string{"second passed by newer"}, passed(report))
 }

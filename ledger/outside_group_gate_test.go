@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/reconciliation"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -22,12 +22,12 @@ func TestAReaderCountsByItsOffsetsAndEveryCleanerWaitsForIt(t *testing.T) {
 	a.run(a.bare())
 	a.aged(20)
 	require.Zero(t, a.clean(retention.Config{Readers: []string{a.name}}).Deleted["outbox"], "no run has asked the reader yet")
-	require.Equal(t, map[string]int64{ledgerdb.StateAwaiting: 6}, a.reconcile().States, "the group does not exist")
+	require.Equal(t, map[string]int64{reconciliation.StateAwaiting: 6}, a.reconcile().States, "the group does not exist")
 
 	a.commit(4)
 	report := a.reconcile()
 	require.True(t, report.Balanced)
-	states := map[string]int64{ledgerdb.StateOffsetCommitted: 4, ledgerdb.StateAwaiting: 2}
+	states := map[string]int64{reconciliation.StateOffsetCommitted: 4, reconciliation.StateAwaiting: 2}
 	require.Equal(t, states, report.States)
 	require.Contains(t, report.Consumers, ledger.ConsumerReport{Name: a.name, Events: 6, States: states})
 	require.Equal(t, []int64{4, 6}, []int64{report.Categories[ledger.Consumed], report.Sum})
@@ -37,7 +37,7 @@ func TestAReaderCountsByItsOffsetsAndEveryCleanerWaitsForIt(t *testing.T) {
 
 	a.reconcile()
 	cleaned := a.clean(retention.Config{})
-	require.Equal(t, []int64{4, 2}, []int64{cleaned.Deleted["outbox"], cleaned.Kept[retentionops.KeptNotConsumed]})
+	require.Equal(t, []int64{4, 2}, []int64{cleaned.Deleted["outbox"], cleaned.Kept[retentionrule.KeptNotConsumed]})
 
 	cleaner, err := retention.NewCleaner(a.db, retention.Config{}, nil)
 	require.NoError(t, err)
@@ -62,7 +62,7 @@ func TestRecordsDeletedBeforeAReaderWasPastThemStayAFinding(t *testing.T) {
 	a.exec(`delete from millrace.ledger_proof; delete from millrace.ledger_exception`)
 	report := a.reconcile()
 	require.Equal(t, lost, found(report), "without the proof")
-	require.Equal(t, map[string]int64{ledgerdb.StateOffsetCommitted: 5, ledgerdb.StateExpired: 3}, report.States)
+	require.Equal(t, map[string]int64{reconciliation.StateOffsetCommitted: 5, reconciliation.StateExpired: 3}, report.States)
 	a.aged(20)
 	require.EqualValues(t, 5, a.clean(retention.Config{}).Deleted["outbox"])
 }
@@ -81,7 +81,7 @@ func TestAReaderWithoutOffsetsMustReadAgainWhatTheTopicStillHas(t *testing.T) {
 	report := a.reconcile()
 	require.False(t, report.Incremental)
 	require.Empty(t, found(report))
-	require.Equal(t, map[string]int64{ledgerdb.StateOffsetCommitted: 2, ledgerdb.StateAwaiting: 4}, report.States)
+	require.Equal(t, map[string]int64{reconciliation.StateOffsetCommitted: 2, reconciliation.StateAwaiting: 4}, report.States)
 }
 
 func TestAConsumerKeepsItsGroupWhenItMovesAwayAndBack(t *testing.T) {
@@ -92,7 +92,7 @@ func TestAConsumerKeepsItsGroupWhenItMovesAwayAndBack(t *testing.T) {
 
 	a.retire(a.name)
 	a.commit(1)
-	require.Equal(t, map[string]int64{ledgerdb.StateOffsetCommitted: 1, ledgerdb.StateAwaiting: 3}, a.reconcile().States)
+	require.Equal(t, map[string]int64{reconciliation.StateOffsetCommitted: 1, reconciliation.StateAwaiting: 3}, a.reconcile().States)
 	a.aged(20)
 	require.EqualValues(t, 1, a.deleted())
 

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -132,7 +132,7 @@ func TestAPeerThatFailsDuringARunKeepsEvenProvenEvents(t *testing.T) {
 	require.Zero(t, s.deleted())
 
 	billing.exec(`alter table millrace.away rename to inbox`)
-	s.interruptIn(config, ledgerdb.PassEvent)
+	s.interruptIn(config, reconciliation.PassEvent)
 	require.EqualValues(t, pastEvents+1, s.run(config).Categories[ledger.Consumed])
 	require.EqualValues(t, pastEvents+1, s.deleted())
 }

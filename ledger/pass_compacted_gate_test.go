@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -56,8 +56,8 @@ func TestACompactedEventIsNotAwaitedOnceALaterOneOfItsKeyIsFinished(t *testing.T
 				update millrace.inbox set state = 'dead', headers = '{}' where consumer = 'model' and event_id = 'o1-v3'`)
 			report := s.run(config)
 			require.Empty(t, found(report))
-			require.Equal(t, map[string]int64{ledgerdb.StateDone: 1, ledgerdb.StateCompacted: 2, ledgerdb.StateDead: 1, ledgerdb.StateAwaiting: 3}, statesByConsumer(report)[name])
-			require.EqualValues(t, 2, report.States[ledgerdb.StateCompacted])
+			require.Equal(t, map[string]int64{reconciliation.StateDone: 1, reconciliation.StateCompacted: 2, reconciliation.StateDead: 1, reconciliation.StateAwaiting: 3}, statesByConsumer(report)[name])
+			require.EqualValues(t, 2, report.States[reconciliation.StateCompacted])
 			require.EqualValues(t, 3, report.Categories[ledger.Consumed])
 
 			reader.exec(`update millrace.inbox set state = 'done', headers = null where state = 'dead'`)
@@ -86,6 +86,6 @@ func TestALaterEventExcusesNothingInATopicThatIsNotCompacted(t *testing.T) {
 	s.exec(`delete from millrace.inbox where event_id = 'o0-v1'`)
 	s.expire()
 	s.aged(20)
-	require.Zero(t, s.run(s.bare()).States[ledgerdb.StateCompacted])
+	require.Zero(t, s.run(s.bare()).States[reconciliation.StateCompacted])
 	require.Equal(testkit.Promise(t), "o0-v1", s.keptEvents())
 }

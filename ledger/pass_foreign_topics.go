@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
@@ -94,7 +94,7 @@ type pastLosses struct {
 func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, err error) {
 	past.topic = topic
 	elsewhere := func(f Finding) bool { return f.Topic != topic }
-	if past.named, err = findings(ctx, r.db, r.query(ledgerdb.FindingsSQL), r.id, KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
+	if past.named, err = findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.id, KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
 		return past, err
 	}
 	if past.findings, err = r.current(ctx, KindBehindLog); err != nil {
@@ -102,14 +102,14 @@ func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, er
 	}
 	past.named, past.findings = slices.DeleteFunc(past.named, elsewhere), slices.DeleteFunc(past.findings, elsewhere)
 	before, err := r.stored(ctx, "", true)
-	if errors.Is(err, ledgerdb.ErrNotFound) {
+	if errors.Is(err, reconciliation.ErrNotFound) {
 		return past, nil
 	}
 	if err != nil {
 		return past, err
 	}
-	parts, err := r.parts(ctx, before.id, ledgerdb.PassSkipped)
-	if p := parts[partKey(ledgerdb.PassSkipped, topic)]; err == nil && p != nil {
+	parts, err := r.parts(ctx, before.id, reconciliation.PassSkipped)
+	if p := parts[partKey(reconciliation.PassSkipped, topic)]; err == nil && p != nil {
 		past.trailMarks, err = placeOf[trailMarks](p)
 	}
 	return past, err
@@ -131,7 +131,7 @@ func (r *run) lostInputs(ctx context.Context, past pastLosses, marks trailMarks,
 		for _, s := range lost {
 			f := t.behindLog(s)
 			settled := func(e Finding) bool {
-				return e.Subject == f.Subject && e.State == ledgerdb.FindingExplained && s.End <= t.below
+				return e.Subject == f.Subject && e.State == reconciliation.FindingExplained && s.End <= t.below
 			}
 			if slices.ContainsFunc(past.findings, settled) {
 				continue

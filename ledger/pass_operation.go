@@ -14,8 +14,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 var (
@@ -92,7 +92,7 @@ func (r *run) walkSource(ctx context.Context, source Source) error {
 		}
 	}
 	taken := positions{}
-	return walk(ctx, r, ledgerdb.PassOperation, source.Name(), func(ctx context.Context, at *sourcePlace) (found page, err error) {
+	return walk(ctx, r, reconciliation.PassOperation, source.Name(), func(ctx context.Context, at *sourcePlace) (found page, err error) {
 		if at == nil {
 			at = first
 		}
@@ -122,7 +122,7 @@ func (r *run) forgetSource(ctx context.Context, source Source, reason doubt) err
 	if err != nil {
 		return err
 	}
-	return r.commit(ctx, []*part{{pass: ledgerdb.PassOperation, name: source.Name(), place: place}}, nil, func(tx *sql.Tx) error {
+	return r.commit(ctx, []*part{{pass: reconciliation.PassOperation, name: source.Name(), place: place}}, nil, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, r.query(operationForgetSQL), r.id, source.Name())
 		return err
 	})
@@ -279,14 +279,14 @@ func (f fate) outcome(source string, o Operation) (string, []Finding) {
 	finding := Finding{Source: source, AggregateType: o.AggregateType, AggregateID: o.AggregateID, AggregateVersion: o.AggregateVersion, CommittedAt: &o.CommittedAt}
 	switch {
 	case o.Failure != "" && f.Events:
-		return ledgerdb.StateFailedBySource, nil
+		return reconciliation.StateFailedBySource, nil
 	case o.Failure != "": // this marker keeps the version pass from reporting a gap
-		finding.Kind, finding.Subject, finding.State = KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), ledgerdb.FindingPart
+		finding.Kind, finding.Subject, finding.State = KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), reconciliation.FindingPart
 		finding.Detail = "the operation failed, and needs no event"
-		return ledgerdb.StateFailedBySource, []Finding{finding}
+		return reconciliation.StateFailedBySource, []Finding{finding}
 	case !f.Events:
 		finding.Kind, finding.Subject, finding.OperationID, finding.Detail = KindNoIntent, source+"/"+o.ID, o.ID, "committed without an event"
-		return ledgerdb.StateNoEvent, []Finding{finding}
+		return reconciliation.StateNoEvent, []Finding{finding}
 	}
 	return *f.State, nil
 }

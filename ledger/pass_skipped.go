@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/offsets"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
@@ -93,7 +93,7 @@ func (r *run) passSkipped(ctx context.Context) error {
 	defer client.Close()
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		before := slices.DeleteFunc(slices.Clone(earlier), func(f Finding) bool { return f.Topic != topic || byTopic[topic][f.Consumer] == nil })
-		err := walk(ctx, r, ledgerdb.PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
+		err := walk(ctx, r, reconciliation.PassSkipped, topic, func(ctx context.Context, _ trailMarks) (page, error) {
 			check := skipCheck{topic: topic, stored: byTopic[topic], earlier: before}
 			if r.isInput(topic) {
 				past, err := r.pastLosses(ctx, topic)

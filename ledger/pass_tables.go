@@ -16,7 +16,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 var (
@@ -67,7 +67,7 @@ type missingEvent struct {
 // passEvent finds out how far each event of the outbox has got: whether it was sent, is in its topic, and was handled by each consumer.
 func (r *run) passEvent(ctx context.Context) error {
 	pages := paging{statement: pageEventsSQL, size: 2 * r.config.PageSize, counting: true}
-	return r.walkScope(ctx, ledgerdb.PassEvent, "", pages, r.classify)
+	return r.walkScope(ctx, reconciliation.PassEvent, "", pages, r.classify)
 }
 
 // classify does the work of passEvent for one page. If a sent event seems to be missing from its topic, its record may lie before the
@@ -162,7 +162,7 @@ const lightPages = 8
 // passReceipt finds receipts, the records of successful sends, whose event is not in the outbox.
 func (r *run) passReceipt(ctx context.Context) error {
 	pages := paging{statement: pageReceiptsSQL, size: lightPages * r.config.PageSize}
-	return r.walkScope(ctx, ledgerdb.PassReceipt, "", pages, func(ctx context.Context, g ranges) (page, error) {
+	return r.walkScope(ctx, reconciliation.PassReceipt, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, receiptSQL, g)
 	})
 }
@@ -193,7 +193,7 @@ func (r *run) inboxSlice() int64 { return r.plan.SliceSize * int64(max(len(r.pla
 // never written.
 func (r *run) passInbox(ctx context.Context) error {
 	base, size := r.plan.Base, r.config.PageSize
-	return walk(ctx, r, ledgerdb.PassInbox, "", func(ctx context.Context, at *inboxPlaces) (found page, err error) {
+	return walk(ctx, r, reconciliation.PassInbox, "", func(ctx context.Context, at *inboxPlaces) (found page, err error) {
 		switch {
 		case at == nil && base == nil:
 			at = &inboxPlaces{}
@@ -238,7 +238,7 @@ const gapFindings = 1000
 // passVersion finds gaps in the versions of an aggregate, such as an order that has the events 1, 2 and 4.
 func (r *run) passVersion(ctx context.Context) error {
 	pages := paging{statement: pageEventsSQL, size: lightPages * r.config.PageSize}
-	return r.walkScope(ctx, ledgerdb.PassVersion, "", pages, func(ctx context.Context, g ranges) (page, error) {
+	return r.walkScope(ctx, reconciliation.PassVersion, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, versionSQL, g, r.since, gapFindings)
 	})
 }
@@ -249,7 +249,7 @@ const countPages = 10
 // passCount counts the events and operations of the outbox independently, as a check on the event pass.
 func (r *run) passCount(ctx context.Context) error {
 	pages := paging{statement: pageEventsSQL, size: countPages * r.config.PageSize, counting: true}
-	return r.walkScope(ctx, ledgerdb.PassCount, "", pages, func(ctx context.Context, g ranges) (page, error) {
+	return r.walkScope(ctx, reconciliation.PassCount, "", pages, func(ctx context.Context, g ranges) (page, error) {
 		return r.check(ctx, countSQL, g, r.eventsSince, pq.Array(r.covered()), r.floor)
 	})
 }

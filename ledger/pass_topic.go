@@ -19,7 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
@@ -70,7 +70,7 @@ type record struct {
 
 // passTopic reads the offsets of the run's scope, in all partitions at the same time.
 func (r *run) passTopic(ctx context.Context) error {
-	parts, err := r.parts(ctx, r.id, ledgerdb.PassTopic)
+	parts, err := r.parts(ctx, r.id, reconciliation.PassTopic)
 	if err != nil {
 		return err
 	}
@@ -87,9 +87,9 @@ func (r *run) passTopic(ctx context.Context) error {
 	var empty []*partition
 	for _, t := range r.plan.Topics {
 		name := partitionName(t.Topic, t.Partition)
-		p := &partition{part: parts[partKey(ledgerdb.PassTopic, name)], TopicReport: t}
+		p := &partition{part: parts[partKey(reconciliation.PassTopic, name)], TopicReport: t}
 		if p.part == nil {
-			p.part = &part{pass: ledgerdb.PassTopic, name: name}
+			p.part = &part{pass: reconciliation.PassTopic, name: name}
 		}
 		if p.topicPlace, err = placeOf[topicPlace](p.part); err != nil {
 			return err
@@ -115,7 +115,7 @@ func (r *run) passTopic(ctx context.Context) error {
 			return err
 		}
 		done += int64(len(records))
-		r.progress(Progress{RunID: r.id, Pass: ledgerdb.PassTopic, Done: done, Total: total})
+		r.progress(Progress{RunID: r.id, Pass: reconciliation.PassTopic, Done: done, Total: total})
 		return nil
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger/internal/witness"
 )
 
@@ -222,7 +222,7 @@ func (r *run) nextProof(parts map[string]*part) (proof, error) {
 	next.Partitions, next.Trails, next.Sources = maps.Clone(next.Partitions), map[string]trailMarks{}, map[string]sourceMark{}
 	for _, t := range r.plan.Topics {
 		name := partitionName(t.Topic, t.Partition)
-		place, err := placeOf[topicPlace](parts[partKey(ledgerdb.PassTopic, name)])
+		place, err := placeOf[topicPlace](parts[partKey(reconciliation.PassTopic, name)])
 		if err != nil {
 			return next, err
 		}
@@ -240,13 +240,13 @@ func (r *run) nextProof(parts map[string]*part) (proof, error) {
 	for _, p := range parts {
 		var err error
 		switch p.pass {
-		case ledgerdb.PassInbox:
+		case reconciliation.PassInbox:
 			var place inboxPlaces
 			place, err = placeOf[inboxPlaces](p)
 			next.InboxSlice = place.All
-		case ledgerdb.PassSkipped:
+		case reconciliation.PassSkipped:
 			next.Trails[p.name], err = placeOf[trailMarks](p)
-		case ledgerdb.PassOperation:
+		case reconciliation.PassOperation:
 			var place sourcePlace
 			place, err = placeOf[sourcePlace](p)
 			next.Sources[p.name] = place.sourceMark
@@ -320,14 +320,14 @@ func (r *run) checkSeals(ctx context.Context) error {
 	if r.plan.Base == nil {
 		return nil
 	}
-	parts, err := r.parts(ctx, r.id, ledgerdb.PassTopic)
+	parts, err := r.parts(ctx, r.id, reconciliation.PassTopic)
 	if err != nil {
 		return err
 	}
 	for _, t := range r.plan.Topics {
 		name := partitionName(t.Topic, t.Partition)
 		then := r.plan.Base.Partitions[name]
-		place, err := placeOf[topicPlace](parts[partKey(ledgerdb.PassTopic, name)])
+		place, err := placeOf[topicPlace](parts[partKey(reconciliation.PassTopic, name)])
 		if err != nil {
 			return err
 		}

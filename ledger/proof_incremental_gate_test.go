@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -79,8 +79,8 @@ func TestAnInterruptedIncrementalRunCountsNothingTwice(t *testing.T) {
 	plant(s)
 	var id string
 	for _, pass := range []string{
-		ledgerdb.PassTopic, ledgerdb.PassEvent, ledgerdb.PassEvent, ledgerdb.PassOperation, ledgerdb.PassOperation, ledgerdb.PassReceipt, ledgerdb.PassInbox, ledgerdb.PassInbox,
-		ledgerdb.PassVersion, ledgerdb.PassTarget, ledgerdb.PassCount,
+		reconciliation.PassTopic, reconciliation.PassEvent, reconciliation.PassEvent, reconciliation.PassOperation, reconciliation.PassOperation, reconciliation.PassReceipt, reconciliation.PassInbox, reconciliation.PassInbox,
+		reconciliation.PassVersion, reconciliation.PassTarget, reconciliation.PassCount,
 	} {
 		id = s.interruptIncremental(config, pass)
 	}
@@ -208,7 +208,7 @@ func TestAnIncrementalRunLeapsBetweenFlaggedRecords(t *testing.T) {
 	s.run(config)
 	var records int64
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledgerdb.PassTopic {
+		if p.Pass == reconciliation.PassTopic {
 			records = p.Done
 		}
 	}
@@ -300,7 +300,7 @@ func TestEventsBelowTheFloorMayBeDeletedDuringARun(t *testing.T) {
 	s.exec(`insert into millrace.retention_cleaner (policy, name) values ('{"outbox_ms": 1}', 'cleaner')`)
 	deleting := config
 	deleting.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledgerdb.PassReceipt { // after the events were classified, before they are counted
+		if p.Pass == reconciliation.PassReceipt { // after the events were classified, before they are counted
 			s.deleteProven(`(aggregate_id like 'past0-%' or aggregate_id like 'past1-_' and aggregate_version < 3 or aggregate_id = 'past3-0')
 			                and created_at < (select floor from millrace.ledger_run where state = 'running')`)
 		}
@@ -487,7 +487,7 @@ func TestANewOperationWithAProvenEventIsADuplicate(t *testing.T) {
 func TestRunDoesNotResumeAnIncrementalRun(t *testing.T) {
 	t.Parallel()
 	s, config := provenShop(t, (*shop).bare)
-	interrupted := s.interruptIncremental(config, ledgerdb.PassEvent)
+	interrupted := s.interruptIncremental(config, reconciliation.PassEvent)
 	report := s.run(config)
 	require.NotEqual(t, interrupted, report.RunID)
 	require.EqualValues(t, pastEvents+1, report.EventsRead)

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
@@ -83,7 +83,7 @@ func TestAStandbyTakesNoWatermarkAndGivesEvidenceOnceItHasIt(t *testing.T) {
 	l, err := ledger.New(left, s.config(), nil)
 	require.NoError(t, err)
 	_, err = l.Run(t.Context())
-	require.ErrorIs(t, err, ledgerdb.ErrStandby)
+	require.ErrorIs(t, err, reconciliation.ErrStandby)
 
 	s.settled()
 	stray := s.record("stray", "{}")
@@ -91,7 +91,7 @@ func TestAStandbyTakesNoWatermarkAndGivesEvidenceOnceItHasIt(t *testing.T) {
 	config := s.config()
 	config.Replica, config.ReplicaWait = left, 100*time.Millisecond
 	_, err = s.ledger(config).Run(t.Context())
-	require.ErrorIs(t, err, ledgerdb.ErrReplicaBehind)
+	require.ErrorIs(t, err, reconciliation.ErrReplicaBehind)
 	require.ErrorContains(t, err, "ReplicaWait")
 
 	config.Replica, config.ReplicaWait = follower, soon
@@ -113,7 +113,7 @@ func TestATopicMadeAnewDuringARunDoesNotStopAllRuns(t *testing.T) {
 			s.settled()
 			config := s.bare()
 			config.PageSize, config.ReadTimeout = 5, 2*time.Second
-			s.interruptIn(config, ledgerdb.PassTopic)
+			s.interruptIn(config, reconciliation.PassTopic)
 			end(s)
 			var err error
 			for range 3 {
@@ -134,7 +134,7 @@ func TestATopicMadeAnewAndWrittenToDuringARunDoesNotKeepItFromItsEnd(t *testing.
 	s.settled()
 	config := s.bare()
 	config.PageSize, config.ReadTimeout = 5, 2*time.Second
-	s.interruptIn(config, ledgerdb.PassTopic)
+	s.interruptIn(config, reconciliation.PassTopic)
 	s.wipe(func(*kgo.Record) bool { return true })
 	ctx, cancel := context.WithCancel(t.Context())
 	var writing sync.WaitGroup

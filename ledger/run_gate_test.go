@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -27,12 +27,12 @@ func TestARunThatIsInterruptedInAnyPassGoesOnElsewhereAndSaysTheSame(t *testing.
 	require.NotEmpty(t, want.Anomalies)
 	runs := 1
 	for _, pass := range []string{
-		ledgerdb.PassTopic, ledgerdb.PassEvent, ledgerdb.PassOperation, ledgerdb.PassReceipt, ledgerdb.PassInbox, ledgerdb.PassVersion, ledgerdb.PassTarget, ledgerdb.PassCount,
+		reconciliation.PassTopic, reconciliation.PassEvent, reconciliation.PassOperation, reconciliation.PassReceipt, reconciliation.PassInbox, reconciliation.PassVersion, reconciliation.PassTarget, reconciliation.PassCount,
 	} {
 		s.interruptIn(config, pass)
 		interrupted, err := s.ledger(config).Report(t.Context(), "")
 		require.NoError(t, err)
-		require.Equal(t, ledgerdb.RunRunning, interrupted.State)
+		require.Equal(t, reconciliation.RunRunning, interrupted.State)
 		got := s.run(config)
 		require.Equal(t, interrupted.RunID, got.RunID, "another run was begun after %s", pass)
 		require.Equal(t, byKind(comparable(want).Anomalies), byKind(comparable(got).Anomalies), pass)
@@ -59,7 +59,7 @@ func TestRecordsThatExpireDuringTheRunAreNotMissing(t *testing.T) {
 	config.PageSize = 1
 	expired := false
 	config.OnProgress = func(p ledger.Progress) {
-		if p.Pass == ledgerdb.PassTopic && !expired {
+		if p.Pass == reconciliation.PassTopic && !expired {
 			expired = true
 			offsets := kadm.Offsets{}
 			offsets.AddOffset(s.topic, 0, 10, -1)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -36,7 +36,7 @@ func TestARunIsDrivenByOneProcess(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
-	s.interruptIn(s.config(), ledgerdb.PassEvent)
+	s.interruptIn(s.config(), reconciliation.PassEvent)
 	s.exec(`update millrace.ledger_run set lease_until = now() + interval '1 hour'`) // as if its process had died
 	_, err := s.ledger(s.config()).Run(t.Context())
 	require.ErrorIs(t, err, ledger.ErrRunning)
@@ -59,12 +59,12 @@ func TestAReplacedDriverWritesNothing(t *testing.T) {
 		s.exec(`delete from millrace.ledger_run`)
 		config := s.config()
 		config.OnProgress = func(p ledger.Progress) {
-			if p.Pass == ledgerdb.PassEvent {
+			if p.Pass == reconciliation.PassEvent {
 				s.exec(change)
 			}
 		}
 		_, err := s.ledger(config).Run(t.Context())
-		require.ErrorIs(t, err, ledgerdb.ErrLost, name)
+		require.ErrorIs(t, err, reconciliation.ErrLost, name)
 		require.Zero(t, value[int](s, `select count(*) from millrace.ledger_part where pass = 'receipt'`), name)
 	}
 }
@@ -79,7 +79,7 @@ func TestARunOfAnotherDatabaseOrConfigurationIsNotGoneOnWith(t *testing.T) {
 		"age":         `update millrace.ledger_run set lease_until = now() - interval '2 hours' where state = 'running'`,
 		"sources":     `update millrace.ledger_run set plan = plan || '{"sources": ["invoices"]}' where state = 'running'`,
 	} {
-		s.interruptIn(s.config(), ledgerdb.PassEvent)
+		s.interruptIn(s.config(), reconciliation.PassEvent)
 		s.exec(change)
 		before := value[string](s, `select id::text from millrace.ledger_run where state = 'running'`)
 		report := s.run(s.config())

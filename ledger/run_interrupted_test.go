@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -17,7 +17,7 @@ func TestARunIsNotTakenFromADriverThatRenewsWhileItIsWaitedFor(t *testing.T) {
 	s := newShop(t, 1)
 	s.changes("o", 3, 2)
 	s.settled()
-	s.interruptIn(s.config(), ledgerdb.PassEvent)
+	s.interruptIn(s.config(), reconciliation.PassEvent)
 	s.exec(`update millrace.ledger_run set lease_until = now() - interval '1 second'`)
 	driver, err := s.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
@@ -44,18 +44,18 @@ func TestCountsThatDoNotAgreeFailTheRun(t *testing.T) {
 			s.settled()
 			c := config(s)
 			c.OnProgress = func(p ledger.Progress) {
-				if p.Pass == ledgerdb.PassEvent {
+				if p.Pass == reconciliation.PassEvent {
 					s.exec(`delete from millrace.outbox where event_id = $1`, eventID("o3", 1))
 				}
 			}
 			report, err := s.ledger(c).Run(t.Context())
-			require.ErrorIs(t, err, ledgerdb.ErrSum)
+			require.ErrorIs(t, err, reconciliation.ErrSum)
 			require.ErrorContains(t, err, "classified 20 events, but counted 19")
-			require.Equal(t, ledgerdb.RunFailed, report.State)
+			require.Equal(t, reconciliation.RunFailed, report.State)
 			require.False(t, report.Balanced)
 			stored, err := s.ledger(c).Report(t.Context(), report.RunID)
 			require.NoError(t, err)
-			require.Equal(t, ledgerdb.RunFailed, stored.State)
+			require.Equal(t, reconciliation.RunFailed, stored.State)
 			require.Contains(t, stored.Error, "counted 19")
 		})
 	}

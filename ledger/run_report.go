@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 // Report is the result of a run. The report of an unfinished run has only the fields known so far.
@@ -91,31 +91,31 @@ const (
 
 // categories maps each state to its category.
 var categories = map[string]Category{
-	ledgerdb.StateNoEvent: NoIntent,
+	reconciliation.StateNoEvent: NoIntent,
 
-	ledgerdb.StateFailedBySource: KnownFailure, ledgerdb.StateDiscarded: KnownFailure, ledgerdb.StateSuperseded: KnownFailure,
+	reconciliation.StateFailedBySource: KnownFailure, reconciliation.StateDiscarded: KnownFailure, reconciliation.StateSuperseded: KnownFailure,
 
-	ledgerdb.StateDone: Consumed, ledgerdb.StateOffsetCommitted: Consumed, ledgerdb.StateCompacted: Consumed,
+	reconciliation.StateDone: Consumed, reconciliation.StateOffsetCommitted: Consumed, reconciliation.StateCompacted: Consumed,
 
-	ledgerdb.StateAwaiting: PublishedPending, ledgerdb.StateExpired: PublishedPending,
-	ledgerdb.StateNoConsumer: PublishedPending, ledgerdb.StateParked: PublishedPending,
-	ledgerdb.StateBlocked: PublishedPending, ledgerdb.StateDead: PublishedPending,
+	reconciliation.StateAwaiting: PublishedPending, reconciliation.StateExpired: PublishedPending,
+	reconciliation.StateNoConsumer: PublishedPending, reconciliation.StateParked: PublishedPending,
+	reconciliation.StateBlocked: PublishedPending, reconciliation.StateDead: PublishedPending,
 
-	ledgerdb.StatePending: NotPublished, ledgerdb.StateScheduled: NotPublished,
-	ledgerdb.StateRetrying: NotPublished, ledgerdb.StateRelayBlocked: NotPublished,
-	ledgerdb.StateQuarantined: NotPublished,
+	reconciliation.StatePending: NotPublished, reconciliation.StateScheduled: NotPublished,
+	reconciliation.StateRetrying: NotPublished, reconciliation.StateRelayBlocked: NotPublished,
+	reconciliation.StateQuarantined: NotPublished,
 
-	ledgerdb.StateMissing: Unknown, ledgerdb.StateUnknown: Unknown,
+	reconciliation.StateMissing: Unknown, reconciliation.StateUnknown: Unknown,
 }
 
 // leastFarFirst lists the states of events from least to most advanced. If several states apply, the first in this list
 // counts.
 var leastFarFirst = []string{
-	ledgerdb.StateMissing, ledgerdb.StateUnknown, ledgerdb.StateQuarantined,
-	ledgerdb.StateRelayBlocked, ledgerdb.StateRetrying, ledgerdb.StateScheduled, ledgerdb.StatePending,
-	ledgerdb.StateDead, ledgerdb.StateParked, ledgerdb.StateBlocked, ledgerdb.StateExpired,
-	ledgerdb.StateAwaiting, ledgerdb.StateNoConsumer, ledgerdb.StateDiscarded, ledgerdb.StateSuperseded,
-	ledgerdb.StateCompacted, ledgerdb.StateOffsetCommitted, ledgerdb.StateDone,
+	reconciliation.StateMissing, reconciliation.StateUnknown, reconciliation.StateQuarantined,
+	reconciliation.StateRelayBlocked, reconciliation.StateRetrying, reconciliation.StateScheduled, reconciliation.StatePending,
+	reconciliation.StateDead, reconciliation.StateParked, reconciliation.StateBlocked, reconciliation.StateExpired,
+	reconciliation.StateAwaiting, reconciliation.StateNoConsumer, reconciliation.StateDiscarded, reconciliation.StateSuperseded,
+	reconciliation.StateCompacted, reconciliation.StateOffsetCommitted, reconciliation.StateDone,
 }
 
 // categorize sums the states by category and returns every category. An unrecognised state counts as Unknown.
@@ -239,7 +239,7 @@ func (l *Ledger) storedReport(ctx context.Context, runID string, done bool) (Rep
 		}
 	}
 	report.State, report.Error, report.Balanced, report.AnomaliesTotal, report.Explained = s.state, s.failure, s.balanced, s.open, s.explained
-	report.Anomalies, err = findings(ctx, l.db, l.query(ledgerdb.FindingsSQL), s.id, "", "", true, 0, ledgerdb.MaxPage)
+	report.Anomalies, err = findings(ctx, l.db, l.query(reconciliation.FindingsSQL), s.id, "", "", true, 0, reconciliation.MaxPage)
 	if err != nil {
 		return Report{}, fmt.Errorf("ledger: report: %w", err)
 	}
@@ -263,14 +263,14 @@ func (l *Ledger) stored(ctx context.Context, runID string, done bool) (storedRun
 	if runID != "" {
 		parsed, err := uuid.Parse(runID)
 		if err != nil {
-			return s, fmt.Errorf("run %q: %w", runID, ledgerdb.ErrNotFound)
+			return s, fmt.Errorf("run %q: %w", runID, reconciliation.ErrNotFound)
 		}
 		runID = parsed.String()
 	}
 	err := postgres.QueryRow(ctx, l.db, l.query(storedSQL), runID, done).Scan(&s.id, &s.state, &s.watermark.Snapshot, &s.watermark.LSN, &s.watermark.Time, &s.since,
 		&s.plan, &s.report, &s.failure, &s.balanced, &s.open, &s.explained, &s.seconds)
 	if errors.Is(err, sql.ErrNoRows) {
-		err = fmt.Errorf("run %q: %w", runID, ledgerdb.ErrNotFound)
+		err = fmt.Errorf("run %q: %w", runID, reconciliation.ErrNotFound)
 	}
 	return s, err
 }

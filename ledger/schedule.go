@@ -13,9 +13,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/outage"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 //go:embed sql/schedule_age.sql
@@ -89,7 +89,7 @@ func (s *Schedule) step(ctx context.Context) (time.Duration, error) {
 		s.countFailure()
 		return 0, err
 	}
-	if newest.State == ledgerdb.RunDone {
+	if newest.State == reconciliation.RunDone {
 		s.note(func(stats *ScheduleStats) { stats.Last = newest }) // another process may have made this run, or explained a finding
 	}
 	rested, known, err := s.ledger.rested(ctx)
@@ -104,7 +104,7 @@ func (s *Schedule) step(ctx context.Context) (time.Duration, error) {
 	switch {
 	case errors.Is(err, ErrRunning):
 		return s.interval, nil
-	case errors.Is(err, ledgerdb.ErrSum): // an immediate retry would read everything again
+	case errors.Is(err, reconciliation.ErrSum): // an immediate retry would read everything again
 		s.countFailure()
 		s.logger.Error("Reconciliation has failed", err, nil)
 		return s.interval, nil
@@ -139,7 +139,7 @@ func (s *Schedule) note(change func(*ScheduleStats)) {
 // newest returns the report of the newest run that is done, or the zero value if there is none.
 func (l *Ledger) newest(ctx context.Context) (Report, error) {
 	report, err := l.storedReport(ctx, "", true)
-	if errors.Is(err, ledgerdb.ErrNotFound) {
+	if errors.Is(err, reconciliation.ErrNotFound) {
 		return Report{}, nil
 	}
 	return report, err

@@ -10,8 +10,8 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 // Target is a consumer's projection, with a version for each aggregate. Your handler must write it in the transaction of the inbox
@@ -77,7 +77,7 @@ func (r *run) passTarget(ctx context.Context) error {
 
 // compareAll compares every aggregate that has events.
 func (r *run) compareAll(ctx context.Context, target Target) error {
-	return walk(ctx, r, ledgerdb.PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
+	return walk(ctx, r, reconciliation.PassTarget, target.Name(), func(ctx context.Context, after string) (page, error) {
 		var ids []string
 		if err := r.evidence(ctx, &ids, targetAllSQL, target.AggregateType(), after, r.config.PageSize); err != nil || len(ids) == 0 {
 			return page{last: true}, err
@@ -91,12 +91,12 @@ func (r *run) compareAll(ctx context.Context, target Target) error {
 // compareScope compares the aggregates that have events in the run's scope. One that is behind has a flagged event. Those that were
 // ahead have none, so they join the first page.
 func (r *run) compareScope(ctx context.Context, target Target) error {
-	ahead, err := findings(ctx, r.db, r.query(ledgerdb.FindingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
+	ahead, err := findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
 	if err != nil {
 		return err
 	}
 	pages := paging{statement: pageEventsSQL, size: r.config.PageSize}
-	return r.walkScope(ctx, ledgerdb.PassTarget, target.Name(), pages, func(ctx context.Context, g ranges) (page, error) {
+	return r.walkScope(ctx, reconciliation.PassTarget, target.Name(), pages, func(ctx context.Context, g ranges) (page, error) {
 		var ids []string
 		if err := r.evidence(ctx, &ids, targetPageSQL, g.arguments([]any{target.AggregateType()})...); err != nil {
 			return page{}, err

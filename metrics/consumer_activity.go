@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/millrace-go/millrace/internal/consumer/activity"
-	"github.com/millrace-go/millrace/internal/views/scrape"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 )
 
 // monitorSlot holds the monitors of the routers that a collector observes.

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	groups "github.com/millrace-go/millrace/internal/views/progress"
-	"github.com/millrace-go/millrace/internal/views/scrape"
+	groups "github.com/millrace-go/millrace/internal/status/progress"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 )
 
 // CursorConfig configures a CursorCollector. The zero value is ready for use.

@@ -3,8 +3,8 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	groups "github.com/millrace-go/millrace/internal/views/progress"
-	"github.com/millrace-go/millrace/internal/views/scrape"
+	groups "github.com/millrace-go/millrace/internal/status/progress"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 )
 
 // groupGauges show consumers from outside their processes. They are the same on each broker, so one set of alerts serves.

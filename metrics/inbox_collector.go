@@ -15,9 +15,9 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/views/calls"
-	groups "github.com/millrace-go/millrace/internal/views/progress"
-	"github.com/millrace-go/millrace/internal/views/scrape"
+	"github.com/millrace-go/millrace/internal/status/calls"
+	groups "github.com/millrace-go/millrace/internal/status/progress"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 )
 
 // InboxConfig configures an InboxCollector. The zero value is ready for use.

@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	groups "github.com/millrace-go/millrace/internal/status/progress"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 	"github.com/millrace-go/millrace/internal/transport/ask"
-	groups "github.com/millrace-go/millrace/internal/views/progress"
-	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/kafka"
 )
 

@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/millrace-go/millrace/internal/views/scrape"
+	"github.com/millrace-go/millrace/internal/status/scrape"
 	"github.com/millrace-go/millrace/retention"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/database/privilege"
+	"github.com/millrace-go/millrace/internal/status/setup"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
 

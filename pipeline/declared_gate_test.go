@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/admin/retire"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -92,7 +93,7 @@ func TestAConsumerThatIsPausedFromItsStartKeepsItsEvents(t *testing.T) {
 	i.serve(20, 20, mail, billing)
 	testkit.Exec(t, i.db, "delete from millrace.inbox_pause")
 	require.Equal(t, map[string]int64{"awaiting": 20}, nonZero(i.reconcile().States))
-	require.EqualValues(t, 20, i.clean().Kept[retentionops.KeptNotConsumed])
+	require.EqualValues(t, 20, i.clean().Kept[retentionrule.KeptNotConsumed])
 }
 
 func TestEventsThatExpiredBeforeAConsumerBeganDoNotWaitForIt(t *testing.T) {
@@ -123,17 +124,17 @@ func TestATopicCanBeRetiredBeforeOrAfterItsDeletion(t *testing.T) {
 			i := newInstallation(t)
 			i.serve(20, 20, testkit.Group(t))
 			i.reconcile()
-			retire := func() {
-				_, err := retentionops.Operator{DB: i.db}.ForgetTopic(t.Context(), i.topic, retentionops.ForgetTopicConfig{}, ann)
+			forget := func() {
+				_, err := retire.Operator{DB: i.db}.ForgetTopic(t.Context(), i.topic, retire.ForgetTopicConfig{}, ann)
 				require.NoError(t, err)
 			}
 			if when == "before" {
-				retire()
+				forget()
 			}
 			testkit.DeleteTopic(t, testkit.Kafka(t), i.topic)
 			if when == "after" {
 				require.Eventually(t, func() bool { return !i.reconcile().Balanced }, time.Minute, 20*time.Millisecond)
-				retire()
+				forget()
 			}
 			require.True(t, i.reconcile().Balanced)
 			require.EqualValues(t, 20, i.clean().Deleted["outbox"])

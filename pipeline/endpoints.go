@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/millrace-go/millrace/internal/views/ledgermetrics"
+	"github.com/millrace-go/millrace/internal/status/ledgermetrics"
 	"github.com/millrace-go/millrace/metrics"
 )
 

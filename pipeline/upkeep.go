@@ -11,7 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/process/loop"
-	"github.com/millrace-go/millrace/internal/views/topicinfo"
+	"github.com/millrace-go/millrace/internal/status/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -58,7 +58,7 @@ func TestAnExternalEffectStaysWhileItsEventMayBeHandledAgain(t *testing.T) {
 	result := r.clean(retention.Config{BatchSize: 1})
 	require.EqualValues(t, 1, result.Deleted["external_effect"])
 	require.EqualValues(t, 3, r.count("select count(*) from millrace.external_effect where event_id <> 'finished'"))
-	require.EqualValues(t, 2+1, result.Kept[retentionops.KeptNotFinal], "and the dead letter")
+	require.EqualValues(t, 2+1, result.Kept[retentionrule.KeptNotFinal], "and the dead letter")
 }
 
 func TestTheProofAndWhatIsOpenStay(t *testing.T) {

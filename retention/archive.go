@@ -17,7 +17,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/archive"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 // erasedSQL finds the erased events among some, and makes erasures wait until this transaction has ended.
@@ -31,7 +31,7 @@ func (p *pass) archive(ctx context.Context, events []Event, lines [][]byte) (nam
 		ids[n] = e.EventID
 	}
 	const limit = 6 * postgres.SettleTimeout
-	err = postgres.Tx{Idle: limit, Lock: limit, Statement: limit, Durable: true, Planning: retentionops.RowByRow}.Run(ctx, p.db, func(tx *sql.Tx) error {
+	err = postgres.Tx{Idle: limit, Lock: limit, Statement: limit, Durable: true, Planning: retentionrule.RowByRow}.Run(ctx, p.db, func(tx *sql.Tx) error {
 		erased, err := erasedAmong(ctx, tx, p.config.Schema, ids)
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/format/archive"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -31,7 +31,7 @@ func TestARestoreIntoAnotherDatabaseIsNotSentEither(t *testing.T) {
 	r.publish(k, other, "own")
 	config := retention.RestoreConfig{Archive: archive}
 	_, err := retention.Restore(t.Context(), other, config, operator)
-	require.ErrorIs(t, err, retentionops.ErrUnpassed, "a relay would take them for new ones")
+	require.ErrorIs(t, err, retentionrule.ErrUnpassed, "a relay would take them for new ones")
 	end()
 	restored, err := retention.Restore(t.Context(), other, config, operator)
 	require.NoError(t, err)
@@ -52,7 +52,7 @@ func TestARestoreNeverReplacesAnotherContent(t *testing.T) {
 	r.clean(retention.Config{Archive: archive})
 	r.exec("insert into millrace.outbox (event_id, topic, payload) values ('e-3', 'orders', 'another')")
 	_, err := retention.Restore(t.Context(), r.db, retention.RestoreConfig{Archive: archive}, operator)
-	require.ErrorIs(t, err, retentionops.ErrDifferent)
+	require.ErrorIs(t, err, retentionrule.ErrDifferent)
 	require.ErrorContains(t, err, "e-3")
 	require.EqualValues(t, 1, r.count("select count(*) from millrace.outbox"), "nothing of the batch is brought back")
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -39,9 +39,9 @@ func TestAnEventGoesWithItsReceiptOnceAllRulesLetIt(t *testing.T) {
 			result := r.clean(config)
 			require.EqualValues(t, 3000, result.Deleted["outbox"])
 			require.EqualValues(t, 3000, result.Deleted["outbox_receipt"])
-			require.EqualValues(t, 3000, result.Kept[retentionops.KeptEvent])
+			require.EqualValues(t, 3000, result.Kept[retentionrule.KeptEvent])
 			require.EqualValues(t, 3000, r.clean(config).Deleted["inbox"], "they are the evidence until their events are gone")
-			require.EqualValues(t, 50, result.Kept[retentionops.KeptTooYoung])
+			require.EqualValues(t, 50, result.Kept[retentionrule.KeptTooYoung])
 			require.EqualValues(t, 50, r.count("select count(*) from millrace.outbox where event_id like 'young%'"))
 			receipts, events := r.unpaired()
 			require.Zero(t, receipts, "receipts without their event")
@@ -62,64 +62,64 @@ func TestWhatIsNotProvenStays(t *testing.T) {
 		reason string
 		given  func(r *rig)
 	}{
-		"it is too young": {retentionops.KeptTooYoung, func(r *rig) {
+		"it is too young": {retentionrule.KeptTooYoung, func(r *rig) {
 			r.exec("update millrace.outbox set created_at = clock_timestamp() - interval '13 days' where event_id = 'e-7'")
 			finished(r)
 		}},
-		"it was not sent": {retentionops.KeptUnsettled, func(r *rig) {
+		"it was not sent": {retentionrule.KeptUnsettled, func(r *rig) {
 			r.sent("e-1%")
 			r.sent("e-2%")
 			r.consumed("projection", "%", 20*day)
 			r.reconciled()
 			r.exec("delete from millrace.outbox where event_id not like 'e-1%' and event_id not like 'e-2%' and event_id <> 'e-7'")
 		}},
-		"it is quarantined, though it has a receipt": {retentionops.KeptUnsettled, func(r *rig) {
+		"it is quarantined, though it has a receipt": {retentionrule.KeptUnsettled, func(r *rig) {
 			finished(r)
 			r.exec(`insert into millrace.outbox_parked (shard, position, event_id, topic, state, blocks) select shard, position, event_id, topic, 'quarantined', false from millrace.outbox where event_id = 'e-7'`)
 		}},
-		"it was published again a short while ago": {retentionops.KeptTooYoung, func(r *rig) {
+		"it was published again a short while ago": {retentionrule.KeptTooYoung, func(r *rig) {
 			finished(r)
 			r.exec(`insert into millrace.ledger_repair (id, run_id, state, actor, reason, per_second) values ('00000000-0000-0000-0000-000000000001', gen_random_uuid(), 'done', 'a', 'b', 1)`)
 			r.exec(`insert into millrace.ledger_resend (repair_id, n, event_id, shard, position, found_at, result, sent_at, xid)
 				select '00000000-0000-0000-0000-000000000001', 1, event_id, shard, position, now(), 'sent', clock_timestamp(), pg_current_xact_id() from millrace.outbox where event_id = 'e-7'`)
 		}},
-		"no reconciliation has seen it": {retentionops.KeptUnreconciled, func(r *rig) {
+		"no reconciliation has seen it": {retentionrule.KeptUnreconciled, func(r *rig) {
 			r.exec("delete from millrace.outbox where event_id = 'e-7'")
 			finished(r)
 			r.written("e7", 1, 20*day)
 			r.sent("%")
 			r.consumed("projection", "e7-1", 20*day)
 		}},
-		"its receipt came after the reconciliation": {retentionops.KeptUnreconciled, func(r *rig) {
+		"its receipt came after the reconciliation": {retentionrule.KeptUnreconciled, func(r *rig) {
 			r.sent("e-1%")
 			r.consumed("projection", "%", 20*day)
 			r.reconciled()
 			r.exec("delete from millrace.outbox where event_id not like 'e-1%' and event_id <> 'e-7'")
 			r.sent("%")
 		}},
-		"a reconciliation found something about it": {retentionops.KeptFlagged, func(r *rig) {
+		"a reconciliation found something about it": {retentionrule.KeptFlagged, func(r *rig) {
 			r.sent("%")
 			r.consumed("projection", "%", 20*day)
 			r.found(r.reconciled(), "e-7")
 		}},
-		"a later reconciliation did not look at it any more": {retentionops.KeptFlagged, func(r *rig) {
+		"a later reconciliation did not look at it any more": {retentionrule.KeptFlagged, func(r *rig) {
 			r.sent("%")
 			r.consumed("projection", "%", 20*day)
 			r.found(r.reconciled(), "e-7")
 			r.exec("update millrace.ledger_run set events_since = clock_timestamp() - interval '16 days' where id = $1", r.reconciled())
 		}},
-		"only a reconciliation of another incarnation of the database has looked at it": {retentionops.KeptUnreconciled, func(r *rig) {
+		"only a reconciliation of another incarnation of the database has looked at it": {retentionrule.KeptUnreconciled, func(r *rig) {
 			r.exec("update millrace.outbox set created_at = created_at - interval '5 days' where event_id = 'e-7'")
 			finished(r)
 			r.exec("update millrace.ledger_run set anchor = 'another', snapshot = '4000000000:4000000000:'")
 			r.exec("update millrace.ledger_run set events_since = clock_timestamp() - interval '22 days' where id = $1", r.reconciled())
 		}},
-		"a consumer has not seen it": {retentionops.KeptNotConsumed, func(r *rig) {
+		"a consumer has not seen it": {retentionrule.KeptNotConsumed, func(r *rig) {
 			finished(r)
 			r.consumed("mails", "e-1%", 20*day)
 			r.exec("delete from millrace.outbox where event_id not like 'e-1%' and event_id <> 'e-7'")
 		}},
-		"a consumer has it as a dead letter": {retentionops.KeptNotConsumed, func(r *rig) {
+		"a consumer has it as a dead letter": {retentionrule.KeptNotConsumed, func(r *rig) {
 			finished(r)
 			r.exec("update millrace.inbox set state = 'dead', headers = '{}' where event_id = 'e-7'")
 		}},

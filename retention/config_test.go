@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -27,7 +27,7 @@ func TestADedupWindowShorterThanWhatCanBeReplayedIsRefusedWithBothNumbers(t *tes
 func TestATopicThatKeepsRecordsForEverHasToBeAccepted(t *testing.T) {
 	config := retention.Config{TopicRetention: retention.Forever}
 	err := config.Validate()
-	require.ErrorIs(t, err, retentionops.ErrUnlimited)
+	require.ErrorIs(t, err, retentionrule.ErrUnlimited)
 	require.ErrorContains(t, err, "336h0m0s")
 	config.AcceptUnlimitedTopics = true
 	require.NoError(t, config.Validate())

@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/admin/retire"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -70,7 +71,7 @@ func TestWhichEventsWaitForAConsumerWithoutRows(t *testing.T) {
 			c.history(r)
 			r.reconciled()
 			result := r.clean(retention.Config{})
-			require.Equal(t, c.waiting, result.Kept[retentionops.KeptNotConsumed])
+			require.Equal(t, c.waiting, result.Kept[retentionrule.KeptNotConsumed])
 			require.Equal(t, 10-c.waiting, result.Deleted["outbox"])
 		})
 	}
@@ -110,10 +111,10 @@ func TestARetiredTopicReleasesOnlyTheEventsThatWereSentBefore(t *testing.T) {
 	noOffsets := func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{}, nil } // Kafka has deleted them
 	config := retention.Config{BatchSize: 4, Committed: noOffsets}
 
-	counted, err := retentionops.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
-	require.Equal(t, retentionops.ForgottenTopic{Events: 10, Unsent: 2, Unconsumed: 3}, counted)
-	_, err = retentionops.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
+	counted, err := retire.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retire.ErrTopicInUse)
+	require.Equal(t, retire.ForgottenTopic{Events: 10, Unsent: 2, Unconsumed: 3}, counted)
+	_, err = retire.Operator{DB: r.db, PageSize: config.BatchSize}.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	require.EqualValues(t, 8, r.clean(config).Deleted["outbox"])
 	require.EqualValues(t, 5, r.clean(config).Deleted["inbox"])
@@ -121,5 +122,5 @@ func TestARetiredTopicReleasesOnlyTheEventsThatWereSentBefore(t *testing.T) {
 	r.sent("unsent-%")
 	r.exec("update millrace.outbox_receipt_batch set sent_at = clock_timestamp()")
 	r.reconciled()
-	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotConsumed])
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionrule.KeptNotConsumed])
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -36,7 +36,7 @@ func TestAnOwedSkipKeepsItsRowAndItsEvent(t *testing.T) {
 			r.exec("update millrace.inbox_process set types = '{paid}', others = false, seen_at = now() - interval '15 days'")
 			r.reconciled()
 			r.clean(retention.Config{})
-			require.Equal(t, int64(2+3), r.clean(retention.Config{}).Kept[retentionops.KeptSkipped])
+			require.Equal(t, int64(2+3), r.clean(retention.Config{}).Kept[retentionrule.KeptSkipped])
 			const rows = "select (select count(*) from millrace.outbox) + (select count(*) from millrace.inbox)"
 			require.Equal(t, int64(2+3), r.count(rows))
 

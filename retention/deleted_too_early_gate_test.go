@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -39,7 +39,7 @@ func TestEventsWaitForAConsumerThatWasForgottenCameBackAndIsAwayAgain(t *testing
 	r.consumed("projection", "c%", 20*day)
 	r.reconciled()
 	result := r.clean(retention.Config{})
-	require.EqualValues(t, 5, result.Kept[retentionops.KeptNotConsumed], "what is sent since it came back waits for it: %v", result)
+	require.EqualValues(t, 5, result.Kept[retentionrule.KeptNotConsumed], "what is sent since it came back waits for it: %v", result)
 	require.EqualValues(t, 5, r.count("select count(*) from millrace.outbox"))
 }
 
@@ -68,7 +68,7 @@ func TestEventsWithTheTransactionOfTheirReceiptsAreNotTakenForRestoredOnes(t *te
 	r.consumed("projection", "a%", 40*day)
 	r.exec(`with o as (update millrace.outbox set xid = pg_current_xact_id()) update millrace.outbox_receipt_batch set xid = pg_current_xact_id()`)
 	r.reconciled()
-	require.EqualValues(t, 4, r.clean(retention.Config{}).Kept[retentionops.KeptNotConsumed])
+	require.EqualValues(t, 4, r.clean(retention.Config{}).Kept[retentionrule.KeptNotConsumed])
 }
 
 func TestRowsStayThatTellACopyThatWasSentAgain(t *testing.T) {

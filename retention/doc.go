@@ -24,7 +24,7 @@ package retention
 //     Yield (a service) or YieldUnset (a command) asks. With neither, its own settings count.
 //  2. pass.batch opens every deleting transaction. It renews the lease, fails if another process has taken over, and checks the floor of
 //     a running reconciliation.
-//  3. The deleting statement judges each row again: outbox_verdict.sql in internal/retentionops for events, inbox.sql for
+//  3. The deleting statement judges each row again: outbox_verdict.sql in internal/retentionrule for events, inbox.sql for
 //     inbox rows, log.sql for the log.
 //
 // Other statements delete an event or an inbox row, but lose no history. Firing a timer, "carrier switch", "adopt" and a refill of skipped

@@ -7,7 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/admin/retire"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -25,7 +26,7 @@ func TestPurgesStopOneWindowBeforeTheCursor(t *testing.T) {
 	config := retention.Config{Outbox: retention.Forever}
 	result := r.clean(config)
 	require.EqualValues(testkit.Promise(t), 2, result.Deleted["inbox"])
-	require.EqualValues(t, 4, result.Kept[retentionops.KeptNotCommitted])
+	require.EqualValues(t, 4, result.Kept[retentionrule.KeptNotCommitted])
 
 	purged, err := r.cleaner(config).PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: time.Hour, Override: true}, operator)
 	require.NoError(t, err)
@@ -56,7 +57,7 @@ func TestRetentionDoesNotOvertakeANewCursor(t *testing.T) {
 	require.Zero(testkit.Promise(t), result.Rows(), "while a cursor is being created")
 
 	r.cursor("mails", 0)
-	require.EqualValues(testkit.Promise(t), 2, r.clean(retention.Config{}).Kept[retentionops.KeptNotConsumed])
+	require.EqualValues(testkit.Promise(t), 2, r.clean(retention.Config{}).Kept[retentionrule.KeptNotConsumed])
 }
 
 func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
@@ -73,7 +74,7 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 		t.Helper()
 		r.reconciled()
 		result := limited.clean(retention.Config{})
-		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionops.KeptPoisoned]})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionrule.KeptPoisoned]})
 	}
 	pass(2, 6) // without a consumer, only the records of dead letters go
 
@@ -90,10 +91,10 @@ func TestPoisonMessagesOfTheLogStayUntilTheyAreFinishedOrGivenUp(t *testing.T) {
 	r.sent("kafka-%")
 	pass(1, 4)
 
-	topics := retentionops.Operator{DB: limited.db}
-	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
-	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
+	topics := retire.Operator{DB: limited.db}
+	_, err = topics.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retire.ErrTopicInUse)
+	_, err = topics.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	pass(4, 0)
 }
@@ -105,7 +106,7 @@ func TestEventsOfTheLogStayWhileTheirTopicHasNoConsumer(t *testing.T) {
 		t.Helper()
 		r.reconciled()
 		result := r.withRole().clean(retention.Config{})
-		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionops.KeptUnread]})
+		require.Equal(testkit.Promise(t), []int64{deleted, kept}, []int64{result.Deleted["outbox"], result.Kept[retentionrule.KeptUnread]})
 	}
 	r := newLogRig(t)
 	r.logged("a", 30*day)
@@ -130,10 +131,10 @@ func TestEventsOfTheLogStayWhileTheirTopicHasNoConsumer(t *testing.T) {
 
 	listened := newLogRig(t)
 	listened.logged("a", 30*day)
-	topics := retentionops.Operator{DB: listened.db}
-	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{}, operator)
-	require.ErrorIs(t, err, retentionops.ErrTopicInUse)
-	_, err = topics.ForgetTopic(t.Context(), "orders", retentionops.ForgetTopicConfig{Override: true}, operator)
+	topics := retire.Operator{DB: listened.db}
+	_, err = topics.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{}, operator)
+	require.ErrorIs(t, err, retire.ErrTopicInUse)
+	_, err = topics.ForgetTopic(t.Context(), "orders", retire.ForgetTopicConfig{Override: true}, operator)
 	require.NoError(t, err)
 	listened.exec("update millrace.retention_topic set retired_at = now() - interval '25 days'")
 	listened.logged("later", 20*day)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -20,7 +20,7 @@ func TestRowsStayIfTheHookThatDecidesAboutThemPanics(t *testing.T) {
 	r.provable(3)
 	result := r.clean(retention.Config{Referenced: func(context.Context, []retention.Event) error { panic("a bug") }})
 	require.Zero(t, result.Rows())
-	require.EqualValues(t, 3, result.Kept[retentionops.KeptReferenced])
+	require.EqualValues(t, 3, result.Kept[retentionrule.KeptReferenced])
 
 	require.EqualValues(t, 3, r.clean(retention.Config{}).Deleted["outbox"])
 	for failure, config := range map[string]retention.Config{

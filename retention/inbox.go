@@ -14,7 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 var (
@@ -265,7 +265,7 @@ func (p *pass) cleanTable(ctx context.Context, table, statement string, before t
 			return fmt.Errorf("%s: %w", table, err)
 		}
 		p.result.Deleted[table] += rows
-		p.result.keep(retentionops.KeptNotFinal, stay)
+		p.result.keep(retentionrule.KeptNotFinal, stay)
 		if seen < int64(p.config.BatchSize) || ordered && rows == 0 {
 			return nil
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -31,10 +31,10 @@ func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) 
 	}
 	owner := r.db
 	r.db = testkit.Open(t, "pgx", testkit.As(t, r.dsn, migrations.Retention))
-	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "a mirror may still have the record")
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionrule.KeptNotCommitted], "a mirror may still have the record")
 	testkit.Exec(t, owner, `update millrace.inbox_offset set recreated_at = recreated_at - interval '7 days'`)
 	retained = retention.Forever
-	require.EqualValues(t, 2, r.clean(config).Kept[retentionops.KeptNotCommitted], "this mirror keeps it")
+	require.EqualValues(t, 2, r.clean(config).Kept[retentionrule.KeptNotCommitted], "this mirror keeps it")
 
 	retained = 7 * day
 	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])

@@ -10,7 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/header"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -34,7 +34,7 @@ func TestOnlyRowsOutsideTheWindowThatAreFinalGo(t *testing.T) {
 	require.EqualValues(t, 3, planned.Rows())
 	for _, batch := range []int{1, 100} {
 		result := r.clean(retention.Config{BatchSize: batch})
-		require.EqualValues(t, 3, result.Kept[retentionops.KeptNotFinal])
+		require.EqualValues(t, 3, result.Kept[retentionrule.KeptNotFinal])
 	}
 	require.EqualValues(t, 9, r.count("select count(*) from millrace.inbox"))
 	require.EqualValues(t, 3, r.count("select count(*) from millrace.inbox where event_id in ('old-dead', 'old-parked', 'old-blocked')"))
@@ -73,7 +73,7 @@ func TestARowStaysWhileItsRecordMayComeAgain(t *testing.T) {
 	require.ErrorIs(t, err, failure)
 	require.EqualValues(t, 4, r.count("select count(*) from millrace.inbox"))
 	failure = nil
-	require.EqualValues(t, 3, r.clean(config).Kept[retentionops.KeptNotCommitted], "a partition that is not named")
+	require.EqualValues(t, 3, r.clean(config).Kept[retentionrule.KeptNotCommitted], "a partition that is not named")
 	committed[3] = 10
 	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])
 	require.EqualValues(t, 2, r.count("select count(*) from millrace.inbox where event_id in ('at', 'above')"))
@@ -89,7 +89,7 @@ func TestRowsOfALongForgottenConsumerNeedNoCommit(t *testing.T) {
 	config := retention.Config{Committed: func(context.Context, string, string) (map[int32]int64, error) { return map[int32]int64{3: 0}, nil }}
 	_, err := r.cleaner(config).Forget(t.Context(), "projection", "", operator, false)
 	require.NoError(t, err)
-	require.EqualValues(t, 1, r.clean(config).Kept[retentionops.KeptNotCommitted], "it may still be running")
+	require.EqualValues(t, 1, r.clean(config).Kept[retentionrule.KeptNotCommitted], "it may still be running")
 	r.exec("update millrace.retention_consumer set forgotten_at = forgotten_at - interval '15 days'")
 	require.EqualValues(t, 1, r.clean(config).Deleted["inbox"])
 }
@@ -113,7 +113,7 @@ func TestNoRowGoesOnceItsTopicKeepsRecordsForLongerThanTheWindow(t *testing.T) {
 	require.EqualValues(t, 1, r.count("select count(*) from millrace.inbox where event_id = 'old' and topic = 'orders'"))
 	kept["orders"] = retention.Forever
 	_, err = cleaner.Clean(t.Context())
-	require.ErrorIs(t, err, retentionops.ErrUnlimited)
+	require.ErrorIs(t, err, retentionrule.ErrUnlimited)
 	kept["orders"] = 7 * day
 	result, err = cleaner.Clean(t.Context())
 	require.NoError(t, err)
@@ -126,7 +126,7 @@ func TestARowStaysAsEvidenceWhileItsEventIsThere(t *testing.T) {
 	r := newRig(t)
 	r.written("e", 3, 20*day)
 	r.consumed("projection", "%", 20*day)
-	require.EqualValues(t, 3, r.clean(retention.Config{}).Kept[retentionops.KeptEvent])
+	require.EqualValues(t, 3, r.clean(retention.Config{}).Kept[retentionrule.KeptEvent])
 	require.EqualValues(t, 1, r.count("select count(*) from millrace.ledger_control where cleaned_until is null and consumed_until is null"))
 	r.sent("%")
 	// Where events are never deleted, reconciliations do not count on rows that are gone.
@@ -151,7 +151,7 @@ func TestPurgeDeletesOnlyWhatTookEffectLongAgo(t *testing.T) {
 	config := retention.PurgeConfig{OlderThan: 15 * day, DryRun: true}
 	counted, err := cleaner.PurgeInbox(t.Context(), config, inbox.By{})
 	require.NoError(t, err)
-	require.Equal(t, []int64{25, 1, 1}, []int64{counted.Rows, counted.Duplicates, counted.Kept[retentionops.KeptEvent]})
+	require.Equal(t, []int64{25, 1, 1}, []int64{counted.Rows, counted.Duplicates, counted.Kept[retentionrule.KeptEvent]})
 	config.DryRun = false
 	purged, err := cleaner.PurgeInbox(t.Context(), config, operator)
 	require.NoError(t, err)
@@ -190,7 +190,7 @@ func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
 
 	failure = nil
 	result = r.clean(config)
-	require.Equal(t, []int64{1, 2}, []int64{result.Deleted["inbox"], result.Kept[retentionops.KeptNotCommitted]})
+	require.Equal(t, []int64{1, 2}, []int64{result.Deleted["inbox"], result.Kept[retentionrule.KeptNotCommitted]})
 	for override, rows := range map[bool]int64{false: 0, true: 2} {
 		purged, err := r.cleaner(config).PurgeInbox(t.Context(), retention.PurgeConfig{OlderThan: 14 * day, Override: override, DryRun: true}, operator)
 		require.NoError(t, err)

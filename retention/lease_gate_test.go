@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -51,7 +51,7 @@ func TestALockThatCannotBeHadStopsThePass(t *testing.T) {
 	testkit.Exec(t, holder, "select event_id from millrace.outbox where event_id = 'e-1' for key share")
 	result = r.clean(retention.Config{})
 	require.EqualValues(t, 4, result.Deleted["outbox"])
-	require.EqualValues(t, 1, result.Kept[retentionops.KeptLocked])
+	require.EqualValues(t, 1, result.Kept[retentionrule.KeptLocked])
 	require.NoError(t, holder.Rollback())
 	require.EqualValues(t, 1, r.clean(retention.Config{}).Deleted["outbox"])
 }

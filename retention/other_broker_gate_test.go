@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -28,7 +28,7 @@ func TestOnAnotherBrokerOnlyTheReconciliationIsWaived(t *testing.T) {
 
 	result := r.clean(retention.Config{OtherBroker: true})
 	require.EqualValues(t, 3, result.Deleted["outbox"])
-	for _, reason := range []string{retentionops.KeptNotConsumed, retentionops.KeptUnsettled, retentionops.KeptUnreconciled} {
+	for _, reason := range []string{retentionrule.KeptNotConsumed, retentionrule.KeptUnsettled, retentionrule.KeptUnreconciled} {
 		require.EqualValues(t, 3, result.Kept[reason], reason)
 	}
 	r.clean(retention.Config{OtherBroker: true})

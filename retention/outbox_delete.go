@@ -11,7 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 // bucket is how many positions can share a row of receipts.
@@ -52,7 +52,7 @@ func (p *pass) deleteEvents(ctx context.Context, c candidates) error {
 	if p.readsEvents() {
 		if kept, err := p.beforeDelete(ctx, shards, positions); kept || err != nil {
 			if kept {
-				p.result.keep(retentionops.KeptReferenced, int64(len(c.positions)))
+				p.result.keep(retentionrule.KeptReferenced, int64(len(c.positions)))
 			}
 			return err
 		}
@@ -125,7 +125,7 @@ func (p *pass) deletePage(ctx context.Context, page string, arguments ...any) (e
 	if err != nil {
 		return events, true, fmt.Errorf("outbox: delete: %w", err)
 	}
-	p.result.keep(retentionops.KeptLocked, seen-events-kept)
+	p.result.keep(retentionrule.KeptLocked, seen-events-kept)
 	return events, true, nil
 }
 

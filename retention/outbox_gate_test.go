@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -34,7 +34,7 @@ func TestADiscardedEventGoesWithItsParkedRowAtAnAgeOfItsOwn(t *testing.T) {
 	result := r.clean(retention.Config{})
 	require.EqualValues(t, 1, result.Deleted["outbox"])
 	require.EqualValues(t, 1, result.Deleted["outbox_parked"])
-	require.EqualValues(t, 1, result.Kept[retentionops.KeptTooYoung])
+	require.EqualValues(t, 1, result.Kept[retentionrule.KeptTooYoung])
 	require.EqualValues(t, 1, r.count("select count(*) from millrace.outbox_parked p join millrace.outbox o using (event_id) where event_id = 'e-2'"))
 	require.Zero(t, r.clean(retention.Config{Parked: retention.Forever}).Deleted["outbox"])
 }
@@ -51,7 +51,7 @@ func TestWhatEventsReferToIsAskedForBeforeTheyGo(t *testing.T) {
 		asked = events
 		return refusal
 	}}
-	require.EqualValues(t, 5, r.clean(config).Kept[retentionops.KeptReferenced])
+	require.EqualValues(t, 5, r.clean(config).Kept[retentionrule.KeptReferenced])
 	require.EqualValues(t, 5, r.count("select count(*) from millrace.outbox"))
 	require.Len(t, asked, 5)
 	require.Equal(t, "orders", asked[0].Topic)

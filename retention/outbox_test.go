@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -14,12 +14,12 @@ func TestWithoutAProofOfThisDatabaseNothingGoes(t *testing.T) {
 	r := newRig(t)
 	r.written("e", 10, 20*day)
 	r.sent("%")
-	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionops.KeptUnreconciled])
+	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionrule.KeptUnreconciled])
 	id := r.reconciled()
 	r.exec("update millrace.ledger_run set anchor = 'another' where id = $1", id)
-	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionops.KeptUnreconciled])
+	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionrule.KeptUnreconciled])
 	r.exec("update millrace.ledger_run set anchor = millrace.anchor(), state = 'failed', report = null, balanced = null where id = $1", id)
-	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionops.KeptUnreconciled])
+	require.EqualValues(t, 10, r.clean(retention.Config{}).Kept[retentionrule.KeptUnreconciled])
 	r.reconciled()
 	require.EqualValues(t, 10, r.clean(retention.Config{}).Deleted["outbox"])
 }
@@ -55,13 +55,13 @@ func TestEventsWaitForAConsumerWhoseRowsAreAllGoneUntilItIsForgotten(t *testing.
 	r.sent("%")
 	r.consumed("projection", "b%", 20*day)
 	r.reconciled()
-	require.EqualValues(t, 5, r.clean(retention.Config{}).Kept[retentionops.KeptNotConsumed])
+	require.EqualValues(t, 5, r.clean(retention.Config{}).Kept[retentionrule.KeptNotConsumed])
 	_, err := r.cleaner(retention.Config{}).Forget(t.Context(), "nobody", "", operator, false)
-	require.ErrorIs(t, err, retentionops.ErrNoConsumer)
+	require.ErrorIs(t, err, retentionrule.ErrNoConsumer)
 	topics, err := r.cleaner(retention.Config{}).Forget(t.Context(), "mails", "orders", operator, true)
 	require.NoError(t, err)
 	require.Equal(t, 1, topics)
-	require.EqualValues(t, 5, r.clean(retention.Config{}).Kept[retentionops.KeptNotConsumed], "a dry run changes nothing")
+	require.EqualValues(t, 5, r.clean(retention.Config{}).Kept[retentionrule.KeptNotConsumed], "a dry run changes nothing")
 	topics, err = r.cleaner(retention.Config{}).Forget(t.Context(), "mails", "orders", operator, false)
 	require.NoError(t, err)
 	require.Equal(t, 1, topics)
@@ -73,7 +73,7 @@ func TestEventsWaitForAConsumerWhoseRowsAreAllGoneUntilItIsForgotten(t *testing.
 	r.reconciled()
 	result := r.clean(retention.Config{})
 	require.EqualValues(t, 5, result.Deleted["outbox"], "of what was sent before it was forgotten nothing waits for it")
-	require.EqualValues(t, 5, result.Kept[retentionops.KeptNotConsumed], "of what was sent since then all does")
+	require.EqualValues(t, 5, result.Kept[retentionrule.KeptNotConsumed], "of what was sent since then all does")
 	require.EqualValues(t, 5, r.count("select count(*) from millrace.outbox where event_id like 'c%'"))
 	_, err = r.cleaner(retention.Config{}).Forget(t.Context(), "mails", "", operator, false)
 	require.NoError(t, err)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 const (
@@ -52,7 +52,7 @@ func (c *Cleaner) Pace(ctx context.Context) (Pace, error) {
 
 func (c *Cleaner) readPace(ctx context.Context) (pace Pace, err error) {
 	var unproven, oldest float64
-	reading := retentionops.UntimedTx
+	reading := retentionrule.UntimedTx
 	reading.ReadOnly = true // so that the console and top also work on a standby
 	err = reading.Run(ctx, c.db, func(tx *sql.Tx) error {
 		return postgres.QueryRow(ctx, tx, c.query(paceSQL+paceReadSQL), pacePeriod.Milliseconds()).
@@ -86,7 +86,7 @@ func seconds(s float64) time.Duration {
 // measure stores the progress since the last measurement, and puts the pace into the Stats.
 func (p *pass) measure(ctx context.Context) error {
 	deleted := p.result.Deleted["outbox"]
-	err := retentionops.UntimedTx.Run(ctx, p.db, func(tx *sql.Tx) error {
+	err := retentionrule.UntimedTx.Run(ctx, p.db, func(tx *sql.Tx) error {
 		_, err := postgres.Exec(ctx, tx, p.query(paceSQL+paceNoteSQL), pacePeriod.Milliseconds(), deleted-p.reported)
 		return err
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 // pressureInterval is how often a pass checks replication lag and lock waits.
@@ -250,7 +250,7 @@ func (p *pass) search(ctx context.Context, f func(db postgres.Executor) error) e
 	if err := p.step(ctx); err != nil {
 		return err
 	}
-	return p.timed(func() error { return retentionops.UntimedTx.Run(ctx, p.db, func(tx *sql.Tx) error { return f(tx) }) })
+	return p.timed(func() error { return retentionrule.UntimedTx.Run(ctx, p.db, func(tx *sql.Tx) error { return f(tx) }) })
 }
 
 // batch runs f under the lease and the lock that retention shares with reconciliation. It stops the pass if a lock is not
@@ -268,7 +268,7 @@ func (p *pass) batch(ctx context.Context, f func(tx *sql.Tx) error) error {
 
 func (p *pass) batchOnce(ctx context.Context, f func(tx *sql.Tx) error) error {
 	limit := max(p.config.Lease/2, p.config.LockTimeout)
-	limited := postgres.Tx{Idle: limit, Lock: p.config.LockTimeout, Statement: limit, Durable: true, Planning: retentionops.RowByRow}
+	limited := postgres.Tx{Idle: limit, Lock: p.config.LockTimeout, Statement: limit, Durable: true, Planning: retentionrule.RowByRow}
 	return limited.Run(ctx, p.db, func(tx *sql.Tx) error {
 		if err := postgres.OnlyRow(ctx, tx, controlLockSQL, p.config.Schema, "ledger_control"); err != nil {
 			return fmt.Errorf("lock: %w", err)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 var (
@@ -125,7 +125,7 @@ func (c *Cleaner) Forget(ctx context.Context, consumer, topic string, by inbox.B
 			err = tx.QueryRowContext(ctx, c.query(consumerForgetSQL), consumer, topic, by.Actor, by.Reason).Scan(&topics)
 		}
 		if err == nil && topics == 0 {
-			err = fmt.Errorf("%w: %q", retentionops.ErrNoConsumer, consumer)
+			err = fmt.Errorf("%w: %q", retentionrule.ErrNoConsumer, consumer)
 		}
 		return err
 	})

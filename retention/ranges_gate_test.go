@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -74,7 +74,7 @@ func TestAKeptEventNeitherSlowsDeletingNorMakesAPassReadAllYoungEvents(t *testin
 	deleting := statements
 	statements = 0
 	kept := r.clean(config).Kept
-	require.EqualValues(t, 1, kept[retentionops.KeptUnsettled])
-	require.LessOrEqual(t, kept[retentionops.KeptTooYoung], int64(2000))
+	require.EqualValues(t, 1, kept[retentionrule.KeptUnsettled])
+	require.LessOrEqual(t, kept[retentionrule.KeptTooYoung], int64(2000))
 	require.LessOrEqual(t, deleting-statements, 4, "one range has all events after the first page")
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/format/archive"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 var (
@@ -226,7 +226,7 @@ func (r *restoring) firstCount(eventID string) bool {
 func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 	limited := postgres.Tx{
 		Idle: postgres.SettleTimeout, Lock: r.config.LockTimeout, Statement: 6 * postgres.SettleTimeout,
-		Durable: true, Planning: retentionops.RowByRow, Rollback: r.config.DryRun,
+		Durable: true, Planning: retentionrule.RowByRow, Rollback: r.config.DryRun,
 	}
 	var rows int64
 	err := limited.Run(ctx, r.db, func(tx *sql.Tx) (err error) {
@@ -240,7 +240,7 @@ func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 			return fmt.Errorf("compare: %w", err)
 		}
 		if different != "" {
-			return fmt.Errorf("event %s: %w", different, retentionops.ErrDifferent)
+			return fmt.Errorf("event %s: %w", different, retentionrule.ErrDifferent)
 		}
 		if r.config.DryRun {
 			rows = int64(len(lines)) - present
@@ -290,7 +290,7 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 		r.query(restoreSQL), records)
 	if err != nil {
 		if postgres.State(err) == postgres.UniqueViolation { // a position, or a version of an aggregate
-			return 0, fmt.Errorf("%w: %w", retentionops.ErrDifferent, err)
+			return 0, fmt.Errorf("%w: %w", retentionrule.ErrDifferent, err)
 		}
 		return 0, fmt.Errorf("insert: %w", err)
 	}
@@ -315,7 +315,7 @@ func (r *restoring) add(ctx context.Context, tx *sql.Tx, lines [][]byte, records
 	if len(ahead) > 0 {
 		u := ahead[0]
 		return 0, fmt.Errorf("%w: shard %d is known to be at position %d, but an archived event has position %d; stop the relays, or wait until they pass it",
-			retentionops.ErrUnpassed, u.shard, u.reached, u.position)
+			retentionrule.ErrUnpassed, u.shard, u.reached, u.position)
 	}
 	return rows, show()
 }

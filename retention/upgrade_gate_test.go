@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -32,7 +32,7 @@ func TestADatabaseOfFormat18IsMigratedCleanedAndRestoredTo(t *testing.T) {
 
 	result := r.clean(retention.Config{})
 	require.EqualValues(t, 29, result.Deleted["outbox"])
-	require.EqualValues(t, 1, result.Kept[retentionops.KeptFlagged])
+	require.EqualValues(t, 1, result.Kept[retentionrule.KeptFlagged])
 	require.EqualValues(t, 29, r.clean(retention.Config{}).Deleted["inbox"])
 
 	restored, err := retention.Restore(t.Context(), db, retention.RestoreConfig{Archive: "testdata/archive18"}, operator)

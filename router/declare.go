@@ -9,7 +9,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/route"
-	"github.com/millrace-go/millrace/internal/views/setup"
+	"github.com/millrace-go/millrace/internal/status/setup"
 )
 
 // subscriptionsOf returns what a process declares for a consumer with these routes.

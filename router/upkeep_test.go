@@ -11,7 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/retention"
@@ -48,7 +48,7 @@ func TestUpkeepWaitsForItsReconciliation(t *testing.T) {
 	require.ErrorContains(t, router.Config{ConsumeOnly: true, Upkeep: upkeep}.Validate(), "upkeep is off")
 	upkeep.Mode = router.UpkeepOn
 	r := relaying(t, db, upkeep, nil)
-	require.Eventually(t, func() bool { return r.RetentionStats().Kept[retentionops.KeptUnreconciled] == 1 }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return r.RetentionStats().Kept[retentionrule.KeptUnreconciled] == 1 }, time.Minute, 10*time.Millisecond)
 }
 
 func TestUpkeepWithoutRightsLogsWhyAndTheRelayWorks(t *testing.T) {

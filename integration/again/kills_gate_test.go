@@ -22,7 +22,7 @@ import (
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
@@ -54,7 +54,7 @@ func TestMain(m *testing.M) {
 		err = o.consume(ctx)
 	default:
 		_, err = o.refill(ctx, o.Since, o.Until, func(p ledger.Progress) {
-			if p.Pass == ledgerdb.PassRefill && p.Done >= stallsAt {
+			if p.Pass == reconciliation.PassRefill && p.Done >= stallsAt {
 				<-ctx.Done()
 			}
 		})

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -96,7 +96,7 @@ func reconcile(t *testing.T, db *sql.DB, explain ...ledger.Finding) []ledger.Fin
 	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
 	require.NoError(t, err)
 	for _, f := range explain {
-		require.NoError(t, ledgerdb.NewStore(db, "").Explain(t.Context(), f.Kind, f.Subject, inbox.By{Actor: "operator", Reason: "lost with the primary"}))
+		require.NoError(t, reconciliation.NewStore(db, "").Explain(t.Context(), f.Kind, f.Subject, inbox.By{Actor: "operator", Reason: "lost with the primary"}))
 	}
 	report, err := l.Run(t.Context())
 	require.NoError(t, err)

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -94,7 +94,7 @@ func (w *world) reasonsShown() advice {
 		for _, match := range keptLine.FindAllStringSubmatch(out, -1) {
 			reason := match[1]
 			shown[reason], kept = regexp.MustCompile(reason+`: .*millrace .*`).FindString(out), kept+must(strconv.Atoi(match[2]))
-			if shown[reason] == "" && reason != retentionops.KeptEvent && reason != retentionops.KeptTooYoung {
+			if shown[reason] == "" && reason != retentionrule.KeptEvent && reason != retentionrule.KeptTooYoung {
 				fail(eternalRow, "no command is shown for %s:\n%s", reason, out)
 			}
 		}
@@ -127,18 +127,18 @@ func (w *world) remedy(shown advice, giveUp bool) {
 		}
 	}
 	for _, topic := range topics {
-		if giveUp && w.oracle.disturbed[topic] && shown.names(retentionops.KeptNotCommitted, "retention forget-topic") {
+		if giveUp && w.oracle.disturbed[topic] && shown.names(retentionrule.KeptNotCommitted, "retention forget-topic") {
 			for _, home := range w.inUse() {
 				w.millrace(home, "retention forget-topic %s --reason year", topic)
 			}
 		}
 	}
-	if giveUp && shown.names(retentionops.KeptPoisoned, "retention forget-topic TOPIC --override") {
+	if giveUp && shown.names(retentionrule.KeptPoisoned, "retention forget-topic TOPIC --override") {
 		w.giveUpPoison()
-	} else if shown.names(retentionops.KeptPoisoned, "reconcile refill") {
+	} else if shown.names(retentionrule.KeptPoisoned, "reconcile refill") {
 		w.triage()
 	}
-	if giveUp && shown.names(retentionops.KeptUnread, "retention forget-topic TOPIC --override") {
+	if giveUp && shown.names(retentionrule.KeptUnread, "retention forget-topic TOPIC --override") {
 		for _, topic := range w.db[shop].column("select topic from millrace.outbox except select topic from millrace.inbox_consumer where not gone") {
 			w.millrace(shop, "retention forget-topic %s --override --reason year", topic)
 		}
@@ -150,21 +150,21 @@ func (w *world) remedy(shown advice, giveUp bool) {
 // remedyConsumer forgets a consumer that still runs only if the history gives events a reason to wait for it, and no refill helps.
 func (w *world) remedyConsumer(c *consumer, shown advice, giveUp bool) {
 	const forget = "retention forget"
-	if shown.names(retentionops.KeptNotFinal, "dlq list") {
+	if shown.names(retentionrule.KeptNotFinal, "dlq list") {
 		w.discard(c)
 	}
-	if (giveUp || !c.deployed) && shown.names(retentionops.KeptSkipped, "inbox dismiss") {
+	if (giveUp || !c.deployed) && shown.names(retentionrule.KeptSkipped, "inbox dismiss") {
 		w.dismiss(c)
-	} else if shown.names(retentionops.KeptSkipped, "reconcile refill --skipped") && !w.leavesOut("refill-skips", c) {
+	} else if shown.names(retentionrule.KeptSkipped, "reconcile refill --skipped") && !w.leavesOut("refill-skips", c) {
 		w.refill("refill-skips", c)
 	}
 	switch {
 	case !c.deployed:
-		if shown.names(retentionops.KeptNotConsumed, forget) || shown.names(retentionops.KeptNotCommitted, forget) {
+		if shown.names(retentionrule.KeptNotConsumed, forget) || shown.names(retentionrule.KeptNotCommitted, forget) {
 			w.forget(c)
 		}
-	case w.oracle.mayHold(c.name) && shown.names(retentionops.KeptNotConsumed, "reconcile refill"):
-		if (w.leavesOut("refill", c) || w.refill("refill", c) == refused) && giveUp && shown.names(retentionops.KeptNotConsumed, forget) {
+	case w.oracle.mayHold(c.name) && shown.names(retentionrule.KeptNotConsumed, "reconcile refill"):
+		if (w.leavesOut("refill", c) || w.refill("refill", c) == refused) && giveUp && shown.names(retentionrule.KeptNotConsumed, forget) {
 			w.forget(c)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carriers"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/middleware"
@@ -138,7 +138,7 @@ func (m *move) judge(events int) {
 		from (select *, row_number() over (partition by consumer, account order by id) as place from effect) e where n <> place`))
 	report := m.reconcile()
 	require.True(promise, report.Balanced, "%+v", report.Anomalies)
-	require.EqualValues(m.t, events, report.States[ledgerdb.StateDone], report.States)
+	require.EqualValues(m.t, events, report.States[reconciliation.StateDone], report.States)
 	m.t.Logf("%d events, of which %d went through Kafka", events, records)
 }
 

@@ -207,7 +207,7 @@ var bugs = []bug{
 	},
 	{
 		name: "cleaning up unreconciled events", what: "retention deletes what no reconciliation has seen where it belongs",
-		edits: []edit{{"internal/retentionops/sql/outbox_verdict.sql",
+		edits: []edit{{"internal/retentionrule/sql/outbox_verdict.sql",
 			"              when e.record and pg_visible_in_snapshot(e.xid, e.newest) is not true then 'unreconciled'\n" +
 				"              when e.record and pg_visible_in_snapshot(e.xid, e.snapshot) is not true then 'unreconciled'\n" +
 				"              when e.record and e.first is not null and pg_visible_in_snapshot(e.first, e.snapshot) is not true then 'unreconciled'\n", ""}},
@@ -215,7 +215,7 @@ var bugs = []bug{
 	},
 	{
 		name: "cleaning up unconsumed events", what: "retention deletes what a consumer has yet to do, and no refill can bring it back",
-		edits:     []edit{{"internal/retentionops/sql/outbox_verdict.sql", "from awaited where unfinished ", "from awaited where false "}},
+		edits:     []edit{{"internal/retentionrule/sql/outbox_verdict.sql", "from awaited where unfinished ", "from awaited where false "}},
 		scenarios: []scenario{in("./retention", "TestWhatIsNotProvenStays", "TestEventsWaitForAConsumerWhoseRowsAreAllGoneUntilItIsForgotten")},
 	},
 	{

@@ -1,7 +1,7 @@
 package postgres
 
 // These terms give the facts by which the ledger works out in which order events were sent. A reconciliation, a repair and a refill
-// must agree on that order. See ledger/internal/sending.
+// must agree on that order. See internal/reconciliation/sending.
 const (
 	// firstReceipt is {{first_receipt}}: a lateral subquery for the first receipt of the event with the alias p, which has the columns
 	// shard and position. It returns no row for an unsent event. Index: outbox_receipt_batch_pkey.

@@ -64,6 +64,7 @@ func TestWrongImportsAreFound(t *testing.T) {
 		{graph{"./internal/delivery": {"./internal/delivery/firststage"}}, "does not lie below"},
 		{graph{"./internal/delivery/secondstage": {"./internal/delivery/firststage"}}, "does not lie below"},
 		{graph{"./pipeline": {"./console"}}, "does not lie below"},
+		{graph{"./pipeline": {"./internal/admin/new"}}, "does not lie below"},
 		{graph{"./new": nil}, "has no layer"},
 		{graph{"./pipeline": {"./internal/tools/service"}}, "starts no service"},
 		{graph{"./kafka": {"github.com/twmb/franz-go/pkg/kfake"}}, "starts no service"},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/offsets/tables"
-	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/status/progress"
 )
 
 // Signed reports whether a commit of the groups names a database.

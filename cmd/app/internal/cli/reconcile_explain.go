@@ -11,7 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/format/usertext"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 type explainReport struct {
@@ -25,7 +25,7 @@ type explainReport struct {
 func newReconcileExplain(a *app) *cobra.Command {
 	var (
 		f       command.Confirmation
-		request ledgerdb.ExplainRequest
+		request reconciliation.ExplainRequest
 	)
 	cmd := &cobra.Command{
 		Use:   "explain [KIND [SUBJECT]] --reason REASON",
@@ -69,7 +69,7 @@ Exit codes: 5 no such finding, 6 the count differs.`,
 			}
 			return checkBy(request.By)
 		},
-		RunE: a.onLedgerStore(func(ctx context.Context, l ledgerdb.Store, args []string) (err error) {
+		RunE: a.onLedgerStore(func(ctx context.Context, l reconciliation.Store, args []string) (err error) {
 			if len(args) == 2 {
 				request.Subject = args[1]
 				a.IDsToChange = args[1:] // most subjects are event ids

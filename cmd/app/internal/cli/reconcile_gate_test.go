@@ -16,7 +16,7 @@ import (
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -213,7 +213,7 @@ func TestARepairCountsTheEventsThatItCannotSendBeyondThoseThatItLists(t *testing
 	t.Parallel()
 	db, _, reconcile := reconcilable(t)
 	var lost []string
-	for i := range ledgerdb.MaxPage + 1 {
+	for i := range reconciliation.MaxPage + 1 {
 		lost = append(lost, fmt.Sprint("lost-", i))
 	}
 	receiptsWithoutRecords(t, db, lost...)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/format/prose"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -37,7 +37,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 				return err
 			}
 			report, err := l.Report(ctx, run)
-			if errors.Is(err, ledgerdb.ErrNotFound) {
+			if errors.Is(err, reconciliation.ErrNotFound) {
 				return fmt.Errorf("%w\nList the runs with: millrace reconcile runs\nStart one with: millrace reconcile run", err)
 			}
 			if err != nil {
@@ -46,7 +46,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 			if a.Output == command.OutputJSONLines {
 				found := false
 				err := eachFinding(ctx, db, schema, report.RunID, kind, func(f ledger.Finding) (bool, error) {
-					if !all && f.State == ledgerdb.FindingPart {
+					if !all && f.State == reconciliation.FindingPart {
 						return false, nil
 					}
 					found = true
@@ -81,15 +81,15 @@ func newReconcileRuns(a *app) *cobra.Command {
 		Use:   "runs",
 		Short: "List the newest runs",
 		Args:  command.NoArgs,
-		RunE: a.onLedgerStore(func(ctx context.Context, l ledgerdb.Store, _ []string) error {
-			if limit < 1 || limit > ledgerdb.MaxPage {
-				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, ledgerdb.MaxPage))
+		RunE: a.onLedgerStore(func(ctx context.Context, l reconciliation.Store, _ []string) error {
+			if limit < 1 || limit > reconciliation.MaxPage {
+				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, reconciliation.MaxPage))
 			}
 			runs, err := l.Runs(ctx, limit)
 			if err != nil {
 				return err
 			}
-			report := reconcileRuns{append([]ledgerdb.Summary{}, runs...)}
+			report := reconcileRuns{append([]reconciliation.Summary{}, runs...)}
 			return command.Listing(a.App, runs, report, report.show)
 		}),
 	}
@@ -99,7 +99,7 @@ func newReconcileRuns(a *app) *cobra.Command {
 }
 
 type reconcileRuns struct {
-	Runs []ledgerdb.Summary `json:"runs"`
+	Runs []reconciliation.Summary `json:"runs"`
 }
 
 func (r reconcileRuns) show(t table.Writer) {
@@ -141,7 +141,7 @@ func (r reconcileTable) advise(t table.Writer) {
 	// The loop runs backward, so the map keeps the first open finding of each kind.
 	first := map[string]ledger.Finding{}
 	for _, f := range slices.Backward(r.Anomalies) {
-		if f.State != ledgerdb.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
+		if f.State != reconciliation.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
 			first[f.Kind] = f
 		}
 	}
@@ -163,13 +163,13 @@ func (r reconcileTable) advise(t table.Writer) {
 
 // expired reports whether a consumer lacks the inbox row of an event that has expired from its topic.
 func (r reconcileTable) expired() bool {
-	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[ledgerdb.StateExpired] > 0 })
+	return slices.ContainsFunc(r.Consumers, func(c ledger.ConsumerReport) bool { return c.States[reconciliation.StateExpired] > 0 })
 }
 
 func inputRow(i ledger.InputReport) table.Row {
 	words := inWords(map[string]int64{
 		"passed": i.Passed, "reset": i.Reset,
-		ledgerdb.StateAwaiting: i.Awaiting, ledgerdb.StateDead: i.Dead, ledgerdb.StateParked: i.Parked, ledgerdb.StateBlocked: i.Blocked,
+		reconciliation.StateAwaiting: i.Awaiting, reconciliation.StateDead: i.Dead, reconciliation.StateParked: i.Parked, reconciliation.StateBlocked: i.Blocked,
 	})
 	if !i.Checked {
 		words = strings.TrimSpace(words + " (not compared with the topic: no stored offsets, or no right to read it)")
@@ -217,14 +217,14 @@ func (r reconcileTable) show(t table.Writer) {
 			t.AppendRow(table.Row{"peer " + p.Name, "", "ignored: it is the same as " + p.SameAs})
 		}
 	}
-	if n := r.States[ledgerdb.StateOffsetCommitted]; n > 0 {
-		t.AppendRow(table.Row{ledgerdb.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
+	if n := r.States[reconciliation.StateOffsetCommitted]; n > 0 {
+		t.AppendRow(table.Row{reconciliation.StateOffsetCommitted, n, "weaker evidence: a reader's offset does not show that it has handled them"})
 	}
-	if n := r.States[ledgerdb.StateCompacted]; n > 0 {
-		t.AppendRow(table.Row{ledgerdb.StateCompacted, n, "not awaited: the consumer has finished a later event of their key"})
+	if n := r.States[reconciliation.StateCompacted]; n > 0 {
+		t.AppendRow(table.Row{reconciliation.StateCompacted, n, "not awaited: the consumer has finished a later event of their key"})
 	}
-	if n := r.States[ledgerdb.StateNoConsumer]; n > 0 {
-		t.AppendRow(table.Row{ledgerdb.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
+	if n := r.States[reconciliation.StateNoConsumer]; n > 0 {
+		t.AppendRow(table.Row{reconciliation.StateNoConsumer, n, "published to a topic that no known consumer reads, which is normal for a .dlq topic"})
 	}
 	if r.expired() {
 		t.AppendRow(table.Row{"expired", "", "Kafka deleted these events: use reconcile refill, or retention forget --topic if the consumer was added or renamed since"})
@@ -232,10 +232,10 @@ func (r reconcileTable) show(t table.Writer) {
 	for _, o := range r.OpenTransactions {
 		t.AppendRow(table.Row{"open transaction", o.ID, fmt.Sprintf("%s old, process %d %s", age(o.AgeMS), o.PID, o.Application)})
 	}
-	if o := r.Objective; r.State == ledgerdb.RunDone {
+	if o := r.Objective; r.State == reconciliation.RunDone {
 		t.AppendRow(table.Row{"published in time", fmt.Sprintf("%.4f", o.Ratio), fmt.Sprintf("of %d, promised %g within %s", o.Published, o.Target, age(o.WithinMS))})
 	}
-	if r.Incremental && r.State == ledgerdb.RunDone {
+	if r.Incremental && r.State == reconciliation.RunDone {
 		t.AppendRow(table.Row{"events read", r.EventsRead, fmt.Sprintf("the past is read again in %d runs, %s", r.SliceRuns, age(int64(r.SliceSeconds*1000)))})
 	}
 	if r.Repaired > 0 {
@@ -252,7 +252,7 @@ func (r reconcileTable) show(t table.Writer) {
 			break
 		}
 		state := ""
-		if f.State == ledgerdb.FindingExplained {
+		if f.State == reconciliation.FindingExplained {
 			state = " (explained)"
 		}
 		t.AppendRow(table.Row{f.Kind + state, f.Subject, f.Detail})

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -31,7 +31,7 @@ func TestAReportAdvisesOnlyTheRemedyOfItsFindings(t *testing.T) {
 
 func TestAReportAdvisesNothingForAnExplainedFinding(t *testing.T) {
 	t.Parallel()
-	explained := ledger.Finding{Kind: ledger.KindBehindLog, State: ledgerdb.FindingExplained, Consumer: "audit", Topic: "orders"}
+	explained := ledger.Finding{Kind: ledger.KindBehindLog, State: reconciliation.FindingExplained, Consumer: "audit", Topic: "orders"}
 	open := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "billing", Topic: "orders"}
 	later := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "shipping", Topic: "orders"}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/retentionops"
+	"github.com/millrace-go/millrace/internal/admin/retire"
 )
 
 type forgetCleanerReport struct {
@@ -30,7 +30,7 @@ Exit codes: 5 no cleaner has that name.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retentionops.Operator, args []string) error {
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retire.Operator, args []string) error {
 		if err := o.ForgetCleaner(ctx, args[0], by, dryRun); err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ Exit codes: 5 no such archive is recorded, 6 DIR still has archived events.`,
 		Args:    command.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) error { return completeBy(&by, dryRun) },
 	}
-	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retentionops.Operator, args []string) error {
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retire.Operator, args []string) error {
 		if err := o.ForgetArchive(ctx, args[0], by, dryRun); err != nil {
 			return err
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/retire"
 	"github.com/millrace-go/millrace/internal/base/naming"
-	"github.com/millrace-go/millrace/internal/retentionops"
 )
 
 type forgetTopicReport struct {
@@ -23,7 +23,7 @@ type forgetTopicReport struct {
 }
 
 func newRetentionForgetTopic(a *app) *cobra.Command {
-	var options retentionops.ForgetTopicConfig
+	var options retire.ForgetTopicConfig
 	var by inbox.By
 	cmd := &cobra.Command{
 		Use:   "forget-topic TOPIC --reason REASON",
@@ -44,9 +44,9 @@ Exit codes: 5 no such topic is known, 6 events are unsent or unconsumed.`,
 			return completeBy(&by, options.DryRun)
 		},
 	}
-	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retentionops.Operator, args []string) error {
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retire.Operator, args []string) error {
 		counted, err := o.ForgetTopic(ctx, args[0], options, by)
-		if errors.Is(err, retentionops.ErrTopicInUse) {
+		if errors.Is(err, retire.ErrTopicInUse) {
 			return fmt.Errorf("%w\nLet the relay and the consumers finish, and reconcile if another service reads the topic. To give those events up, add --override", err)
 		}
 		if err != nil {

@@ -22,8 +22,8 @@ import (
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/status/setup"
 	"github.com/millrace-go/millrace/internal/transport/ask"
-	"github.com/millrace-go/millrace/internal/views/setup"
 	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
 )

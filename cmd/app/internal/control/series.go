@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/views/timers"
+	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
 type seriesReport struct {

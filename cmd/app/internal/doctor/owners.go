@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/objects"
 	"github.com/millrace-go/millrace/internal/database/privilege"
-	"github.com/millrace-go/millrace/internal/views/setup"
+	"github.com/millrace-go/millrace/internal/status/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/database/privilege"
-	"github.com/millrace-go/millrace/internal/views/setup"
+	"github.com/millrace-go/millrace/internal/status/setup"
 	"github.com/millrace-go/millrace/migrations"
 )
 

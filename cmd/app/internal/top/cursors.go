@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/views/progress"
+	"github.com/millrace-go/millrace/internal/status/progress"
 )
 
 // readCursors fills in the consumers' rates, lags and ages from PostgreSQL's log.

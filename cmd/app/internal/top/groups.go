@@ -11,8 +11,8 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/transport/ask"
-	"github.com/millrace-go/millrace/internal/views/progress"
 	"github.com/millrace-go/millrace/kafka"
 )
 

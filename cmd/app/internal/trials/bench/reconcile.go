@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
-	"github.com/millrace-go/millrace/internal/ledgerdb"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/child"
 	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/ledger"
@@ -146,12 +146,12 @@ func (b *stage) reconcile(ctx context.Context, w *writing, p *projector, r *Reco
 			b.Progress("reconciling, seconds", seconds, seconds)
 			report, err = l.Report(ctx, "")
 			switch {
-			case errors.Is(err, ledgerdb.ErrNotFound):
+			case errors.Is(err, reconciliation.ErrNotFound):
 				return false, nil
-			case err == nil && report.State == ledgerdb.RunFailed:
+			case err == nil && report.State == reconciliation.RunFailed:
 				err = errors.New(report.Error)
 			}
-			return report.State == ledgerdb.RunDone, err
+			return report.State == reconciliation.RunDone, err
 		})
 	})
 	if err != nil {

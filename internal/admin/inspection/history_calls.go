@@ -1,0 +1,35 @@
+package inspection
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/status/calls"
+)
+
+// readCalls adds the calls that have an outcome or are still being attempted. NewHistory has added the unknown ones.
+func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) error {
+	recorded, err := calls.OfEvent(ctx, db, schema, "", r.EventID)
+	if err != nil {
+		return err
+	}
+	for _, c := range recorded {
+		switch {
+		case c.DoneAt != nil:
+			r.addCall("call done", *c.DoneAt, c.Consumer, c.Step, c.Key)
+		case !slices.ContainsFunc(r.Calls, func(unknown calls.Call) bool { return unknown.Key == c.Key }):
+			r.addCall("call begun", c.BegunAt, c.Consumer, c.Step, c.Key)
+		}
+	}
+	r.sort()
+	return nil
+}
+
+func (r *History) addCall(what string, at time.Time, consumer, step, key string) {
+	r.add(Step{
+		At: at, Source: "call", What: what, Consumer: consumer,
+		Detail: map[string]any{"step": step, "idempotency_key": key}, why: "step " + step + ", idempotency key " + key,
+	})
+}

@@ -1,0 +1,41 @@
+package reconciliation
+
+import (
+	"errors"
+)
+
+// ErrStandby means that the database is a standby. A standby's snapshot does not list the transactions in progress.
+var ErrStandby = errors.New("the database is a standby: runs begin on the primary, and Replica takes the standby")
+
+// ErrForeign means that outbox rows, receipts or inbox rows carry transaction ids that this database has not assigned yet. A
+// run cannot tell whether such rows are in its snapshot.
+var ErrForeign = errors.New("rows bear transaction ids of another cluster, as after a restored dump: " +
+	`as the owner of Millrace's tables, run "select millrace.renew_transaction_ids()", with the name of your schema`)
+
+// ErrReplicaBehind means that ledger.Config.Replica did not catch up within ReplicaWait.
+var ErrReplicaBehind = errors.New("the replica has not replayed the run's position in time: wait for it, raise ReplicaWait, or run without Replica")
+
+// ErrLost means that this process lost the run. Either the run was taken over or abandoned after its lease ended, or the
+// database restarted.
+var ErrLost = errors.New("the run was taken over or abandoned, or the database restarted")
+
+// ErrSum means that the counts of a run do not add up. Either rows were deleted during the run, or the ledger has a bug.
+var ErrSum = errors.New("the counts do not add up")
+
+// ErrNotIntended means that the function passed to Ledger.Intend returned without writing the operation's event.
+var ErrNotIntended = errors.New("the hook has not written the event of this aggregate and version")
+
+// ErrRepairLost means that the lease ended and another process took the repair over.
+var ErrRepairLost = errors.New("another process has taken the repair over")
+
+// ErrRefused means that an event cannot be sent again. The repair ended at that event.
+var ErrRefused = errors.New("the event cannot be sent again")
+
+// ErrStopped means that an operator has stopped a repair or a refill, through package job. The same call continues it.
+var ErrStopped = errors.New("stopped")
+
+// ErrCancelled means that an operator has cancelled a repair or a refill. A refill has first finished each key that it had begun.
+var ErrCancelled = errors.New("cancelled")
+
+// ErrNotPast means that ledger.RefillRequest.Until is in the future, by the clock of the consumer's database.
+var ErrNotPast = errors.New("the period must end in the past, or a second run would repeat its events once more")
