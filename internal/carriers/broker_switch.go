@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/kafka"
@@ -35,7 +36,7 @@ var (
 const cursorPoll = 100 * time.Millisecond
 
 // ErrBrokerStays means that SwitchToKafka has changed nothing. KafkaSwitched.Obstacles and the error's text say why.
-var ErrBrokerStays = errors.New("the broker cannot be switched")
+var ErrBrokerStays = kind.Conflict.New("the broker cannot be switched")
 
 // KafkaSwitchConfig describes the switch from PostgreSQL to Kafka.
 type KafkaSwitchConfig struct {

@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
 
 // ErrObstacles means that Switch has left the carrier as it was. Switched.Obstacles and the error's text say why.
-var ErrObstacles = errors.New("the carrier cannot be switched")
+var ErrObstacles = kind.Conflict.New("the carrier cannot be switched")
 
 // SwitchConfig describes a switch.
 type SwitchConfig struct {

@@ -2,6 +2,8 @@ package reconciliation
 
 import (
 	"errors"
+
+	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
 // ErrStandby means that the database is a standby. A standby's snapshot does not list the transactions in progress.
@@ -17,7 +19,7 @@ var ErrReplicaBehind = errors.New("the replica has not replayed the run's positi
 
 // ErrLost means that this process lost the run. Either the run was taken over or abandoned after its lease ended, or the
 // database restarted.
-var ErrLost = errors.New("the run was taken over or abandoned, or the database restarted")
+var ErrLost = kind.Conflict.New("the run was taken over or abandoned, or the database restarted")
 
 // ErrSum means that the counts of a run do not add up. Either rows were deleted during the run, or the ledger has a bug.
 var ErrSum = errors.New("the counts do not add up")
@@ -26,16 +28,16 @@ var ErrSum = errors.New("the counts do not add up")
 var ErrNotIntended = errors.New("the hook has not written the event of this aggregate and version")
 
 // ErrRepairLost means that the lease ended and another process took the repair over.
-var ErrRepairLost = errors.New("another process has taken the repair over")
+var ErrRepairLost = kind.Conflict.New("another process has taken the repair over")
 
 // ErrRefused means that an event cannot be sent again. The repair ended at that event.
 var ErrRefused = errors.New("the event cannot be sent again")
 
 // ErrStopped means that an operator has stopped a repair or a refill, through package job. The same call continues it.
-var ErrStopped = errors.New("stopped")
+var ErrStopped = kind.Partly.New("stopped")
 
 // ErrCancelled means that an operator has cancelled a repair or a refill. A refill has first finished each key that it had begun.
-var ErrCancelled = errors.New("cancelled")
+var ErrCancelled = kind.Partly.New("cancelled")
 
 // ErrNotPast means that ledger.RefillRequest.Until is in the future, by the clock of the consumer's database.
-var ErrNotPast = errors.New("the period must end in the past, or a second run would repeat its events once more")
+var ErrNotPast = kind.Invalid.New("the period must end in the past, or a second run would repeat its events once more")

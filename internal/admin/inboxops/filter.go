@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lib/pq"
 
@@ -24,68 +22,13 @@ var (
 	errorsSQL string
 )
 
-// maxErrorFilter limits Filter.Error and Filter.Pattern, in bytes.
-const maxErrorFilter = 16 << 10
-
-// StateWaiting is a value of Filter.State that selects both parked and blocked events. No row has this state.
-const StateWaiting = "waiting"
-
-// Filter picks events that did not take effect. An empty field matches everything.
-// The public package's Filter explains the other fields.
-type Filter struct {
-	State       string
-	Consumer    string
-	Topic       string
-	EventID     string
-	ErrorClass  string
-	Fingerprint string
-	Owner       string
-	Since       time.Time
-
-	// After continues a listing: set it to the Cursor of the last event you read. The zero value starts at the oldest event.
-	After Cursor
-	// Limit is the page size, at most MaxPage. The default is 100.
-	Limit int
-
-	Until     time.Time
-	EventType string
-	Error     string
-	Pattern   string
-	Tenant    string
-	Key       string
-}
-
-func (f *Filter) setDefaults() {
+func setFilterDefaults(f *Filter) {
 	f.State = cmp.Or(f.State, inbox.StateDead)
 	f.Limit = cmp.Or(f.Limit, 100)
 }
 
-// Validate returns an error that names every invalid field.
-func (f Filter) Validate() error {
-	f.setDefaults()
-	var errs []error
-	if !isOpen(f.State) && f.State != StateWaiting {
-		errs = append(errs, fmt.Errorf("State %q is none of dead, parked, blocked and waiting", f.State))
-	}
-	if f.Limit < 0 || f.Limit > MaxPage {
-		errs = append(errs, fmt.Errorf("Limit %d is not between 1 and %d", f.Limit, MaxPage))
-	}
-	if !f.Until.IsZero() && f.Until.Before(f.Since) {
-		errs = append(errs, errors.New("Until is before Since"))
-	}
-	if max(len(f.Error), len(f.Pattern)) > maxErrorFilter {
-		errs = append(errs, fmt.Errorf("Error or Pattern has more than %d bytes", maxErrorFilter))
-	}
-	errs = append(errs, postgres.ValidateTexts(map[string]string{
-		"Consumer": f.Consumer, "Topic": f.Topic, "EventID": f.EventID, "ErrorClass": f.ErrorClass, "Fingerprint": f.Fingerprint,
-		"Owner": f.Owner, "EventType": f.EventType, "Tenant": f.Tenant, "Error": f.Error, "Pattern": f.Pattern,
-		"After.Consumer": f.After.Consumer, "After.EventID": f.After.EventID,
-	}))
-	return errors.Join(errs...)
-}
-
-// arguments returns $1 to $11, the parameters of filter.sql.
-func (f Filter) arguments() []any {
+// filterArguments returns $1 to $11, the parameters of filter.sql.
+func filterArguments(f Filter) []any {
 	var until, key any // nil becomes NULL, which matches everything
 	if !f.Until.IsZero() {
 		until = f.Until
@@ -125,24 +68,14 @@ func (s *Store) filtered(template, state string) string {
 	return strings.NewReplacer("{{filter}}", "\n"+filterSQL, "{{state}}", states).Replace(s.SQL(template))
 }
 
-// ErrorCount counts the events of one Group that have the same last error.
-type ErrorCount struct {
-	Consumer    string `json:"consumer"`
-	Topic       string `json:"topic"`
-	Fingerprint string `json:"fingerprint"`
-	// Pattern is the error's text, with "…" for each part that has many values, such as an id. Use it as Filter.Pattern.
-	Pattern string `json:"pattern"`
-	Count   int64  `json:"count"`
-}
-
 // Errors counts the distinct last errors of the selected events, the most frequent first. It tells "HTTP 503" from "HTTP 402", which
 // have one fingerprint. It reads the error of every selected event.
 func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, error) {
-	selection.Filter.setDefaults()
+	setFilterDefaults(&selection.Filter)
 	if err := selection.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: errors: %w", err)
 	}
-	counts, err := s.countErrors(ctx, s.filtered(errorsSQL, selection.Filter.State), selection.arguments())
+	counts, err := s.countErrors(ctx, s.filtered(errorsSQL, selection.Filter.State), selectionArguments(selection))
 	if err != nil {
 		return nil, fmt.Errorf("inbox: errors: %w", err)
 	}

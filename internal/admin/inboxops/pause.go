@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -26,9 +27,9 @@ const pausesSQL = `select consumer, actor, reason, since from {{schema}}.inbox_p
 
 var (
 	// ErrPaused means that the consumer is paused already.
-	ErrPaused = errors.New("already paused")
+	ErrPaused = kind.Conflict.New("already paused")
 	// ErrNotPaused means that the consumer is not paused.
-	ErrNotPaused = errors.New("not paused")
+	ErrNotPaused = kind.NotFound.New("not paused")
 )
 
 // Pause says who has paused a consumer, and why.

@@ -16,22 +16,6 @@ import (
 // maxDifferences is how many differences a PayloadDiff lists.
 const maxDifferences = 1000
 
-// PayloadDiff describes how two payloads differ. If both are JSON, it lists the changed values. Otherwise it has only the sizes
-// and the first differing byte.
-type PayloadDiff struct {
-	Differences []PayloadDifference `json:"differences"` // nil unless both are JSON; the first 1000
-	OldBytes    int                 `json:"old_bytes"`
-	NewBytes    int                 `json:"new_bytes"`
-	FirstByte   int                 `json:"first_byte"` // the offset of the first byte that differs, -1 = none does
-}
-
-// PayloadDifference is a value that was added, removed or changed.
-type PayloadDifference = struct {
-	Path string          `json:"path"`          // JSON Pointer, "" = the whole document
-	Old  json.RawMessage `json:"old,omitempty"` // nil = was not there
-	New  json.RawMessage `json:"new,omitempty"` // nil = is gone
-}
-
 // DiffPayloads compares two payloads. JSON numbers differ when they are written differently.
 func DiffPayloads(old, changed []byte) PayloadDiff {
 	d := PayloadDiff{OldBytes: len(old), NewBytes: len(changed), FirstByte: firstDifference(old, changed)}
@@ -39,7 +23,7 @@ func DiffPayloads(old, changed []byte) PayloadDiff {
 	after, okAfter := decodeJSON(changed)
 	if okBefore && okAfter {
 		d.Differences = []PayloadDifference{}
-		d.compare("", before, after)
+		compareJSON(&d, "", before, after)
 	}
 	return d
 }
@@ -72,9 +56,9 @@ func decodeJSON(payload []byte) (any, bool) {
 // absent marks a missing value, which differs from JSON's null.
 type absent struct{}
 
-// compare adds the differences between two JSON values, which are at path in their documents. It descends into two objects or two
+// compareJSON adds the differences between two JSON values, which are at path in their documents. It descends into two objects or two
 // arrays. Any other pair is one difference, unless the values are equal.
-func (d *PayloadDiff) compare(path jsontext.Pointer, before, after any) {
+func compareJSON(d *PayloadDiff, path jsontext.Pointer, before, after any) {
 	if len(d.Differences) == maxDifferences {
 		return
 	}
@@ -82,14 +66,14 @@ func (d *PayloadDiff) compare(path jsontext.Pointer, before, after any) {
 	case map[string]any:
 		if changed, ok := after.(map[string]any); ok {
 			for _, name := range fieldNames(old, changed) {
-				d.compare(path.AppendToken(name), field(old, name), field(changed, name))
+				compareJSON(d, path.AppendToken(name), field(old, name), field(changed, name))
 			}
 			return
 		}
 	case []any:
 		if changed, ok := after.([]any); ok {
 			for i := range max(len(old), len(changed)) {
-				d.compare(path.AppendToken(strconv.Itoa(i)), element(old, i), element(changed, i))
+				compareJSON(d, path.AppendToken(strconv.Itoa(i)), element(old, i), element(changed, i))
 			}
 			return
 		}

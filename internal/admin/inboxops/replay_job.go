@@ -11,10 +11,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -37,32 +37,8 @@ var (
 	// ErrUnexpectedCount means that the number of events differs from Expect. Nothing was changed.
 	ErrUnexpectedCount = sentinel.New(sentinel.UnexpectedCount, "unexpected number of events")
 	// ErrNotStopped means that a replay cannot be resumed: it is done, or it is running and no paused consumer blocks it.
-	ErrNotStopped = errors.New("not stopped")
+	ErrNotStopped = kind.Conflict.New("not stopped")
 )
-
-// ReplayJob describes a replay and its progress. The selection of events is frozen when the replay begins.
-type ReplayJob struct {
-	ID            string
-	State         string          // "running", "stopped" (see StopReason), or "done" once every event has a result or it was cancelled
-	Selection     json.RawMessage // the request's filter and limits
-	By            By
-	Override      string
-	PerSecond     float64
-	MaxErrorRatio float64
-	StopReason    string
-	Driven        bool // a Replayer has its lease
-	CreatedAt     time.Time
-	UpdatedAt     time.Time // when it began, was resumed, stopped or was done
-
-	// These fields count events by result. Quarantined is the part of Skipped that had reached MaxReplays. It has nothing to do with
-	// the outbox's quarantine.
-	Total, Waiting, Released, Done, Failed, Skipped, Quarantined int
-	// Parked is the part of Released that its consumer has tried, and has parked for another round.
-	Parked int
-
-	// StoppedBy names the operator who stopped or cancelled the replay. It is empty if too many events failed.
-	StoppedBy string
-}
 
 // BeginReplay freezes a selection: it stores the list of the events that match now, in the order they failed. It releases nothing: a
 // Replayer does that. Events that may not be replayed get the result "skipped" and a reason. One transaction writes the replay, its
@@ -176,14 +152,4 @@ func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio *floa
 		return fmt.Errorf("inbox: resume replay %s: %w: it is %s", id, ErrNotStopped, job.State)
 	}
 	return nil
-}
-
-// ReplayEvent is one event of a replay, with its result.
-type ReplayEvent struct {
-	Ref
-	N      int64  `json:"n"`      // its place in the order of the replay, from 1
-	Result string `json:"result"` // waiting, released, done, failed (it died again) or skipped
-	// Detail is the error class of a failed event. For a skipped event it is the reason, such as a Refused constant.
-	Detail string     `json:"detail"`
-	At     *time.Time `json:"at"`
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/internal/base/finite"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -37,7 +38,7 @@ var (
 
 var (
 	// ErrReplayHeld means that another process drives the replay.
-	ErrReplayHeld = errors.New("another process drives the replay")
+	ErrReplayHeld = kind.Conflict.New("another process drives the replay")
 	// ErrReplayStopped means that a replay was stopped, by an operator or because too many of its events failed.
 	// Store.ResumeReplay continues it.
 	ErrReplayStopped = errors.New("the replay has stopped")

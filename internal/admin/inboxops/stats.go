@@ -111,7 +111,7 @@ var groupsSQL string
 // Groups groups the events that match filter by consumer, topic and fingerprint. The largest group comes first.
 // filter.Limit limits the number of groups. A group can hold several errors: see Errors.
 func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
-	filter.setDefaults()
+	setFilterDefaults(&filter)
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: groups: %w", err)
 	}
@@ -120,7 +120,7 @@ func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
 			&g.Unassigned, &g.FirstFailure,
 		}
-	}, s.filtered(groupsSQL, filter.State), append(filter.arguments(), filter.Limit)...)
+	}, s.filtered(groupsSQL, filter.State), append(filterArguments(filter), filter.Limit)...)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: groups: %w", err)
 	}
@@ -169,13 +169,13 @@ type KeyCount struct {
 // without a key as one key.
 func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
 	filter.State = cmp.Or(filter.State, StateWaiting)
-	filter.setDefaults()
+	setFilterDefaults(&filter)
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("inbox: keys: %w", err)
 	}
 	keys, err := postgres.Collect(ctx, s.db, func(k *KeyCount) []any {
 		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError, &k.Keyless}
-	}, s.filtered(keysSQL, filter.State), append(filter.arguments(), filter.Limit)...)
+	}, s.filtered(keysSQL, filter.State), append(filterArguments(filter), filter.Limit)...)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: keys: %w", err)
 	}

@@ -30,6 +30,6 @@ func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) erro
 func (r *History) addCall(what string, at time.Time, consumer, step, key string) {
 	r.add(Step{
 		At: at, Source: "call", What: what, Consumer: consumer,
-		Detail: map[string]any{"step": step, "idempotency_key": key}, why: "step " + step + ", idempotency key " + key,
+		Detail: map[string]any{"step": step, "idempotency_key": key}, Why: "step " + step + ", idempotency key " + key,
 	})
 }

@@ -51,11 +51,11 @@ func (r *History) ReadPoisonCopies(ctx context.Context, db postgres.Querier, sch
 			return err
 		}
 		detail := map[string]any{"copy_id": id}
-		step.At, step.Detail, step.why = step.At.UTC(), detail, "as "+id
+		step.At, step.Detail, step.Why = step.At.UTC(), detail, "as "+id
 		if poisoned {
 			step.What, detail["handler"], detail["error"] = "poisoned", handler, reason
 			if reason != "" {
-				step.why += fmt.Sprintf(", handler %s: %s", handler, reason)
+				step.Why += fmt.Sprintf(", handler %s: %s", handler, reason)
 			}
 		}
 		r.add(step)

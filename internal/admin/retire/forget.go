@@ -14,6 +14,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/archive"
@@ -44,7 +45,7 @@ func (o Operator) ForgetCleaner(ctx context.Context, name string, by inbox.By, d
 var archiveForgetSQL string
 
 // ErrArchiveExists means that a directory still has files of an archive.
-var ErrArchiveExists = errors.New("the archive still exists")
+var ErrArchiveExists = kind.Conflict.New("the archive still exists")
 
 // ForgetArchive records that an archive is gone, so that erasures no longer search or name its directory. Until then, the database
 // remembers every archive that a cleaner has run with, even after ForgetCleaner. ForgetArchive writes an audit entry. A

@@ -12,6 +12,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/retentionrule"
@@ -30,9 +31,9 @@ var (
 
 var (
 	// ErrNoTopic means that the database has no event and no consumer of the topic, and never had one.
-	ErrNoTopic = errors.New("no such topic is known")
+	ErrNoTopic = kind.NotFound.New("no such topic is known")
 	// ErrTopicInUse means that a topic has events that are unsent, or that a consumer has not finished.
-	ErrTopicInUse = errors.New("the topic is still in use")
+	ErrTopicInUse = kind.Conflict.New("the topic is still in use")
 )
 
 // ForgetTopicConfig has the options of ForgetTopic.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
@@ -39,9 +40,9 @@ var (
 	ErrNoNote = errors.New("no process has noted it as stuck under this event_id, which can differ from its message's UUID. " +
 		"A note comes after 5 s of nacks")
 	// ErrEnded means that the event has got another result before a process could set it aside.
-	ErrEnded = errors.New("it was not set aside")
+	ErrEnded = kind.Conflict.New("it was not set aside")
 	// ErrNotObeyed means that the wait has ended without a result.
-	ErrNotObeyed = errors.New("no process has obeyed yet. If the event fails again in the same process, it still becomes a dead letter. " +
+	ErrNotObeyed = kind.Partly.New("no process has obeyed yet. If the event fails again in the same process, it still becomes a dead letter. " +
 		"A handler that hangs cannot obey: restart its process, with a HandlerTimeout. A paused consumer does not obey either")
 )
 

@@ -3,6 +3,8 @@
 //	var ErrNotFound = sentinel.New(sentinel.NotFound, "no such event")
 package sentinel
 
+import "github.com/millrace-go/millrace/internal/base/kind"
+
 // Meaning is what errors of several packages have in common.
 type Meaning int
 
@@ -26,6 +28,8 @@ type sentinel struct {
 func (s *sentinel) Error() string { return s.text }
 
 func (s *sentinel) Is(target error) bool {
-	other, ok := target.(*sentinel)
-	return ok && other.meaning == s.meaning
+	if other, ok := target.(*sentinel); ok {
+		return other.meaning == s.meaning
+	}
+	return s.meaning == NotFound && target == kind.NotFound || s.meaning == UnexpectedCount && target == kind.Conflict
 }

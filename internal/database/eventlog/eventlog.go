@@ -5,10 +5,10 @@ package eventlog
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -22,7 +22,7 @@ const (
 var lagsSQL string
 
 // ErrOtherBroker means that a program's broker is not the one that the database has stored.
-var ErrOtherBroker = errors.New("wrong broker")
+var ErrOtherBroker = kind.Invalid.New("wrong broker")
 
 // InUse reports whether PostgreSQL is the broker. Every role may ask. For an older format or a missing schema the answer is no, but
 // the failed statement aborts a transaction.

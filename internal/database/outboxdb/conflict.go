@@ -1,12 +1,13 @@
 package outboxdb
 
 import (
-	"errors"
 	"fmt"
+
+	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
 // ErrConflict is outbox.ErrConflict. It matches every ConflictError.
-var ErrConflict = errors.New("the event is in the outbox already")
+var ErrConflict = kind.Conflict.New("the event is in the outbox already")
 
 // ConflictError means that the outbox already has an event with the same event_id, or with the same type, topic and aggregate
 // version.

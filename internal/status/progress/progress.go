@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/transport/records"
@@ -58,7 +59,7 @@ func OpenTransaction(partitions []Partition) (first string, lag int64) {
 func (p Partition) BehindLog() bool { return p.Committed >= 0 && p.Committed < p.Start }
 
 // ErrNoGroup says that a consumer group does not exist.
-var ErrNoGroup = errors.New("no such consumer group")
+var ErrNoGroup = kind.NotFound.New("no such consumer group")
 
 // Group says how far a consumer group has read, by topic and partition.
 type Group struct {

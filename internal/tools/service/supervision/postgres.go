@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
 // Postgres is a running PostgreSQL server of this process. Its methods are safe for concurrent use.
@@ -61,7 +63,7 @@ func (p *Postgres) Stop() error {
 }
 
 // ErrInUse says that a running service holds the state directory.
-var ErrInUse = errors.New("state directory is in use by a running service")
+var ErrInUse = kind.Conflict.New("state directory is in use by a running service")
 
 // PostgresConfig says which PostgreSQL to start and where its data lives. The zero value starts the newest one found
 // on this machine in DefaultStateDir.

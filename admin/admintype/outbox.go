@@ -1,0 +1,144 @@
+package admintype
+
+import (
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+)
+
+// EventDetail is everything that the outbox knows about one event.
+type EventDetail struct {
+	EventID          string            `json:"event_id"`
+	State            string            `json:"state"` // pending, claimed, sent, or Parked.State
+	Topic            string            `json:"topic"`
+	Kind             string            `json:"event_kind"`
+	Type             string            `json:"event_type"`
+	Version          int               `json:"event_version"`
+	AggregateType    string            `json:"aggregate_type,omitempty"`
+	AggregateID      string            `json:"aggregate_id,omitempty"`
+	AggregateVersion int64             `json:"aggregate_version,omitempty"`
+	Tenant           string            `json:"tenant,omitempty"`
+	PartitionKey     *string           `json:"partition_key"`
+	Metadata         map[string]string `json:"metadata"`                 // as published; edits are in Parked
+	MetadataError    string            `json:"metadata_error,omitempty"` // why the metadata can not be read
+	DeliverAt        *time.Time        `json:"deliver_at"`
+	CreatedAt        time.Time         `json:"created_at"`
+	Shard            int16             `json:"shard"`
+	Position         int64             `json:"position"`
+
+	// PayloadBytes is nil for a tombstone.
+	PayloadBytes *int64 `json:"payload_bytes"`
+	Payload      []byte `json:"-"`
+
+	// Erased means that the event has lost its payload and metadata. PayloadBytes is nil then.
+	Erased bool `json:"erased,omitempty"`
+
+	// Held says why the event's topic is held in its shard: paused, unavailable or stalled. It is empty if the topic is not held.
+	Held string `json:"held,omitempty"`
+
+	Receipt *StoredReceipt `json:"receipt"` // nil = not sent
+	Parked  *ParkedEvent   `json:"parked"`  // nil = not parked
+
+	// Ahead and Behind count the parked events of the same key before and after this event. Both are 0 unless Parked.Blocks is
+	// true.
+	Ahead  int64 `json:"ahead"`
+	Behind int64 `json:"behind"`
+
+	Audit []AuditEntry `json:"audit"`
+}
+
+// StoredReceipt says where and when an event was sent.
+type StoredReceipt struct {
+	Topic        string    `json:"topic"`
+	Partition    *int32    `json:"partition"` // nil = the publisher did not tell
+	Offset       *int64    `json:"offset"`
+	Attempts     int       `json:"attempts"`
+	ClaimVersion int64     `json:"claim_version"`
+	SentAt       time.Time `json:"sent_at"`
+}
+
+// AuditEntry records one action of an operator.
+type AuditEntry struct {
+	At     time.Time       `json:"at"`
+	Actor  string          `json:"actor"`
+	Action string          `json:"action"`
+	Reason string          `json:"reason"`
+	Detail json.RawMessage `json:"detail"`
+}
+
+// Totals has the number of events in each state.
+type Totals struct {
+	Pending, Claimed                                     int64 // not sent yet; a claimed event has a relay that is about to send it
+	Retrying, Blocked, Quarantined, Scheduled, Discarded int64 // parked
+	Sent                                                 int64
+
+	// OldestPending is the age of the oldest pending or claimed event, or 0 if there is none.
+	OldestPending time.Duration
+
+	// Oldest has the age of the oldest event for each state that has events, except "sent". A parked event's age counts from when
+	// it was parked, a scheduled event's from when it was due.
+	Oldest map[string]time.Duration
+
+	Paused []Pause
+	Held   []HeldTopic
+}
+
+// HeldTopic is a topic that relays hold back while they continue with the other topics.
+type HeldTopic struct {
+	Topic string `json:"topic"`
+
+	// Reason is "paused" (by an operator), "unavailable" (missing, forbidden or changed) or "stalled" (its events filled the
+	// relay's memory and none was acknowledged).
+	Reason string `json:"reason"`
+
+	// Held is false after the hold has ended, while the topic catches up.
+	Held bool `json:"held"`
+
+	Since     time.Time `json:"since"`
+	Failures  int       `json:"failures"`
+	LastError string    `json:"last_error"`
+	Shards    int       `json:"shards"` // number of shards affected
+}
+
+// Pause names a topic, or an aggregate in all topics, whose events no relay sends.
+type Pause struct {
+	Topic         string    `json:"topic,omitempty"`
+	AggregateType string    `json:"aggregate_type,omitempty"`
+	AggregateID   string    `json:"aggregate_id,omitempty"`
+	Reason        string    `json:"reason"`
+	Actor         string    `json:"actor"`
+	PausedAt      time.Time `json:"paused_at"`
+}
+
+// Validate returns an error that lists every invalid field.
+func (p Pause) Validate() error {
+	var errs []error
+	if (p.Topic == "") == (p.AggregateType == "") || (p.AggregateType == "") != (p.AggregateID == "") {
+		errs = append(errs, errors.New("set either Topic, or AggregateType and AggregateID"))
+	}
+	if p.Topic != "" {
+		errs = append(errs, naming.ValidateTopic(p.Topic))
+	}
+	for _, s := range []string{p.AggregateType, p.AggregateID} {
+		if len(s) > outboxdb.MaxColumnLength || !postgres.IsText(s) {
+			errs = append(errs, errors.New("AggregateType or AggregateID is too long, or has a NUL byte or invalid UTF-8"))
+			break
+		}
+	}
+	if !postgres.IsText(p.Reason) {
+		errs = append(errs, errors.New("Reason has a NUL byte or invalid UTF-8"))
+	}
+	return errors.Join(errs...)
+}
+
+// String names the paused topic or aggregate.
+func (p Pause) String() string {
+	if p.Topic != "" {
+		return "topic " + p.Topic
+	}
+	return "aggregate " + p.AggregateType + "/" + p.AggregateID
+}
