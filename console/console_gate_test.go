@@ -185,7 +185,7 @@ func (s *site) counted(path string) string {
 func TestEveryRouteHasARule(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 20)
-	reads := append(strings.Fields("failures replay event outbox consumers reconciliation retention jobs audit console.css console.js history.js icon.svg"), "")
+	reads := append(strings.Fields("failures replay event timers outbox consumers reconciliation retention jobs audit console.css console.js history.js icon.svg"), "")
 	changes := strings.Fields(`dlq-set-aside dlq-replay dlq-retry dlq-resume dlq-correct dlq-discard dlq-assign outbox-pause outbox-resume outbox-confirm
 		outbox-retry outbox-skip outbox-discard reconcile-repair reconcile-explain job-stop job-cancel consumer-pause consumer-resume timers-cancel calls-record`)
 	require.ElementsMatch(t, slices.Concat(reads, changes, []string{"payloads", "search"}), console.Routes(s.handler), "decide here who may use each route")

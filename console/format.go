@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,16 +15,17 @@ import (
 	"unicode/utf8"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
 var functions = template.FuncMap{
 	"link": link, "number": prose.Number, "rounded": prose.Rounded, "count": prose.Count, "span": prose.Span,
-	"outcome": outcome[int64], "tone": tone, "short": short, "visible": visible,
+	"outcome": outcome[int64], "parkedAgain": parkedAgain[int64], "tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
-	"words": words, "tick": tick, "isText": postgres.IsText, "classes": delivery.Classes,
-	"list": func(values ...string) []string { return values },
+	"words": words, "tick": tick, "isText": postgres.IsText,
+	"plain": plain, "sentence": sentence, "afterState": afterState,
+	"unixLines": func(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") },
+	"list":      func(values ...string) []string { return values },
 }
 
 // link returns a relative address. The pairs are keys and values of its query, and an empty value removes its key.
@@ -49,6 +51,26 @@ func words(name any) string {
 		return strings.ReplaceAll(name, "_", " ")
 	}
 }
+
+// origin matches the package and the call with which an error begins, such as "inbox: correct: ". They help only a reader of logs.
+var origin = regexp.MustCompile(`(^|\n|too: |sent: )(?:(?:admin|audit|inbox|job|ledger|outbox|retention): (?:` +
+	`(?:apply|assign|begin|cancel|confirm|correct|discard|errors|explain|groups|keys|list|pause|plan|preview|record|repair|replay|report|resume|retry|show|skip|stop|trace)` +
+	`(?: (?:"(?:[^"\\]|\\.)*"|[\w./-]+)){0,2}: )?)+`)
+
+// plain returns an error's text without its origin.
+func plain(err any) string { return origin.ReplaceAllString(fmt.Sprint(err), "$1") }
+
+// sentence is like plain, for a text that stands alone.
+func sentence(text string) string {
+	cause, at := plain(text), origin.FindStringIndex(text)
+	if first, size := utf8.DecodeRuneInString(cause); size > 0 && at != nil && at[0] == 0 {
+		return string(unicode.ToUpper(first)) + strings.TrimSuffix(cause[size:], ".") + "."
+	}
+	return cause
+}
+
+// afterState returns a job's reason to stop as it continues the job's state: "stopped by ann" becomes "by ann".
+func afterState(state, reason string) string { return strings.TrimPrefix(reason, state+" ") }
 
 // tone returns the style of a state.
 func tone(state string) string {

@@ -23,9 +23,9 @@ func TestSearchByCorrelationAndTheStartOfAnID(t *testing.T) {
 	require.Regexp(t, `(?s)3 events for.*e00000020.*e00000004.*e00000003`, s.get("search?q=cart-1"))
 	require.NotContains(t, s.send(console.Viewer, "search?q=cart-1", "").Body.String(), "e0000", "the header is hidden from this viewer")
 
-	require.Contains(t, s.get("search?q=E0000000"), "9 events for")
+	require.Contains(t, s.get("search?q=E0000000"), "9 events whose id starts with")
 	require.Regexp(t, `(?s)1 event for.*Show ids that start so`, s.get("search?q=e0000001"), "an aggregate comes before the start of ids")
-	require.Regexp(t, `(?s)10 events for.*e00000019`, s.get("search?q=e0000001&by=id"), "with the one that only the inbox knows")
+	require.Regexp(t, `(?s)10 events whose id starts with.*e00000019`, s.get("search?q=e0000001&by=id"), "with the one that only the inbox knows")
 	require.Contains(t, s.get("search?q=%25"), "0 events for")
 	s.expect(http.StatusBadRequest, "search?q=a&by=colour", "")
 }
@@ -172,4 +172,20 @@ func TestARefusalOverPlainHTTPNamesAProxyThatChangesTheHost(t *testing.T) {
 	foreign := s.send(console.Operator, "payloads", form, "Origin", "https://other.example", "Sec-Fetch-Site", "cross-site")
 	require.Equal(t, http.StatusForbidden, foreign.Code)
 	require.NotContains(t, foreign.Body.String(), "proxy")
+}
+
+func TestAFilterNeverWidensASearch(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 3)
+	s.exec(`update millrace.outbox set aggregate_id = '17' where position = 1;
+		insert into millrace.outbox (event_id, topic, event_type) values ('17ab', 'orders', 'order.paid'), ('18ab', 'orders', 'order.paid'), ('19ab', 'orders', 'order.paid');
+		insert into millrace.outbox_timer (topic, event_type, key, event_id, due_at) values ('orders', 'timeout', '19', 't', now() + interval '1 h')`)
+	for _, text := range []string{"17", "19"} {
+		page := s.get("search?type=order.paid&q=" + text)
+		require.NotContains(t, page, text+"ab")
+		require.Regexp(t, `(?s)Show ids that start so.*Search without the filters`, page)
+	}
+	require.Regexp(t, `(?s)1 event whose id starts with “18”.*18ab`, s.get("search?type=order.paid&q=18"))
+	require.Regexp(t, `(?s)name="by" value="id".*1 event whose id starts with “17”.*17ab`, s.get("search?type=order.paid&q=17&by=id"))
+	require.Regexp(t, `(?s)role="search".*name="type" value="order.paid".*>Find<`, s.send(console.Viewer, "search?type=order.paid", "").Body.String())
 }

@@ -39,6 +39,11 @@ type ReplayEvent struct {
 	// Detail is the error class of a failed event. For a skipped event it is the reason, as in ReplayPart.Refusal.
 	Detail string     `json:"detail"`
 	At     *time.Time `json:"at"`
+
+	// Waits is "parked" if a released event has failed a round, and "blocked" if it waits behind another event of its key.
+	Waits string `json:"waits,omitempty"`
+	// Error is the last error of a failed or parked event, until a later replay releases it.
+	Error string `json:"error,omitempty"`
 }
 
 // ReplayPart counts the selected events that share a consumer, topic, state and reason for refusal.

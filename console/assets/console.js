@@ -17,10 +17,11 @@ function enhance() {
   for (const button of all(navigator.clipboard ? "#pause, .copy" : "#pause")) button.hidden = false;
 }
 
-// An update must not take away what the reader is typing or selecting. Filters and ticks survive it, so they stop nothing.
+// An update must not take away what the reader is typing or selecting. Ticks and the filters above a page survive it, so they stop nothing.
 function held() {
   const selecting = !getSelection().isCollapsed && !document.activeElement.closest(".filters");
-  return paused || selecting || !!main.querySelector(":is(input:not([type=checkbox]), select, textarea, pre):focus:not(.filters *)");
+  const typing = ":is(input:not([type=checkbox]), select, textarea, pre):focus:not(main > .filters *), section .filters[data-edited]";
+  return paused || selecting || !!main.querySelector(typing);
 }
 
 const busy = () => held() || document.hidden || main.querySelector(":active:not(.filters, .filters *)");
@@ -73,9 +74,12 @@ async function update() {
   }
 }
 
+const appliedValue = (field) => (field.options ? (field.querySelector("[selected]") ?? field.options[0]).value : field.defaultValue);
+const isEdited = (form) => [...form.querySelectorAll("input, select")].some((field) => field.value !== appliedValue(field));
+
 main.addEventListener("input", ({ target }) => {
   const filters = target.closest(".filters");
-  if (filters) filters.dataset.edited = "";
+  if (filters) filters.toggleAttribute("data-edited", isEdited(filters));
   else if (target.type !== "checkbox") paused = true;
   showHold();
 });
@@ -99,7 +103,8 @@ main.addEventListener("submit", (event) => {
   if (confirmed) event.preventDefault();
   confirmed = true;
 });
-addEventListener("pageshow", () => (confirmed = false));
+// A browser can bring a page back as it was left, with events that are gone and with filters that its list does not have.
+addEventListener("pageshow", ({ persisted }) => { if (persisted) location.reload(); });
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input, textarea, select")) return;
   event.preventDefault();

@@ -30,8 +30,8 @@ function retype(values) {
     field[property] = value;
     const fold = field.closest("details") ?? field.form.querySelector(".fold");
     if (fold) fold.open = true;
-    field.closest(".filters")?.setAttribute("data-edited", "");
   }
+  if (entry.confirmed) main.querySelector("#confirmed")?.removeAttribute("hidden");
 }
 
 // The server leaves the confirmation out of the form that it hands back, so this only ever searches or previews.
@@ -57,11 +57,13 @@ async function repeat() {
 }
 
 document.addEventListener("input", ({ target }) => {
+  if (target.closest(".filters, [role=search]")) return; // these always come back as the page's list has them
   entry.typed[nameOf(target)] = target.type === "checkbox" ? target.checked : target.value;
   saveSoon();
 });
 for (const type of ["change", "click", "submit"]) {
-  document.addEventListener(type, () => {
+  document.addEventListener(type, ({ submitter }) => {
+    if (submitter?.id === "apply") entry.confirmed = true;
     entry.scrolled = scrollY;
     save();
   });
@@ -70,7 +72,13 @@ addEventListener("hashchange", () => save()); // a link within the page adds an 
 // Without this script, these forms put their text into the address, so that Back works there too.
 document.addEventListener("submit", ({ target: form }) => {
   if (form.getAttribute("action") !== "search") return;
-  form.elements.q.value = box.value;
+  const filters = main.querySelector(".filters");
+  if (form === filters) {
+    if (form.elements.q.value !== box.value) form.elements.by?.remove(); // it says how the earlier text matches
+    form.elements.q.value = box.value;
+  } else {
+    for (const field of form.querySelectorAll("[type=hidden]")) field.value = filters?.elements[field.name]?.value ?? field.value;
+  }
   form.method = box.value ? "post" : "get";
 });
 

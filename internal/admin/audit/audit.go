@@ -61,6 +61,8 @@ type Filter struct {
 	Since, Until time.Time
 	// Rows turns folding off: each row of the table is an entry.
 	Rows bool
+	// Change selects the rows that are folded into the entry with this ID.
+	Change int64
 	// Before continues a listing: set it to the ID of the last entry you read.
 	Before int64
 	// Limit is the number of entries, at most 10,000. The default is 100.
@@ -119,8 +121,9 @@ func list(ctx context.Context, db *sql.DB, f Filter) ([]Entry, error) {
 		until = f.Until
 	}
 	entries, places := []Entry{}, map[action]int{}
+	newest := min(f.Before, cmp.Or(f.Change, math.MaxInt64), math.MaxInt64-1)
 	// It reads the entry at Before again, to recognise its other rows. It reads one entry too many, so that the last one is whole.
-	for below := min(f.Before, math.MaxInt64-1) + 1; len(entries) <= f.Limit+1; {
+	for below := newest + 1; len(entries) <= f.Limit+1; {
 		var highest int64
 		if err := postgres.QueryRow(ctx, db, postgres.Statement(nextSQL, f.Schema), below).Scan(&highest); err != nil {
 			return nil, err
@@ -131,9 +134,12 @@ func list(ctx context.Context, db *sql.DB, f Filter) ([]Entry, error) {
 		below = highest - step + 1
 		parts, err := postgres.Collect(ctx, db, func(p *part) []any {
 			return []any{&p.ID, &p.xid, &p.At, &p.Actor, &p.Action, &p.Subject, &p.Reason, &p.EventID, &p.JobID, &p.rows, &p.Events}
-		}, postgres.Statement(entriesSQL, f.Schema), below, highest, f.Actor, f.Action, f.Since, until, f.Rows, f.Limit+2)
+		}, postgres.Statement(entriesSQL, f.Schema), below, highest, f.Actor, f.Action, f.Since, until, f.Rows, f.Limit+2, f.Change)
 		if err != nil {
 			return nil, err
+		}
+		if f.Change != 0 && len(parts) == 0 { // a transaction's rows lie close together
+			break
 		}
 		for _, p := range parts {
 			key := action{p.xid, p.Actor, p.Action, p.Reason}

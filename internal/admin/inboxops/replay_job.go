@@ -119,7 +119,7 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 		return nil, fmt.Errorf("inbox: replay %s: %w", id, ErrNotFound)
 	}
 	events, err := postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
-		return []any{&e.N, &e.Consumer, &e.EventID, &e.Result, &e.Detail, &e.At}
+		return []any{&e.N, &e.Consumer, &e.EventID, &e.Result, &e.Detail, &e.At, &e.Waits, &e.Error}
 	}, s.SQL(replayResultsSQL), parsed.String(), after, limit)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: replay %s: %w", id, err)

@@ -54,8 +54,9 @@ type Event struct {
 	ID, Topic, Type, Aggregate, Tenant string
 	Version                            int64
 	At                                 time.Time
-	Key                                []byte // from the outbox or from a header
-	State                              string // in the outbox, or "" if the outbox lacks the event; or InTopic
+	DueAt                              *time.Time // of a delayed event that is not sent yet
+	Key                                []byte     // from the outbox or from a header
+	State                              string     // in the outbox, or "" if the outbox lacks the event; or InTopic
 
 	// If the outbox lacks the event, one consumer's row describes it.
 	InboxState string
@@ -82,7 +83,7 @@ func NewestFirst(a, b Event) int { return b.At.Compare(a.At) }
 // Describe returns the events that have these ids and meet the filter, the newest first. It leaves out unknown ids.
 func (s Search) Describe(ctx context.Context, ids []string, f Filter, limit int) ([]Event, error) {
 	return postgres.CollectPlanned(ctx, s.DB, postgres.IndexScans, func(e *Event) []any {
-		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.Tenant, &e.Key, &e.RecordKey, &e.InboxState, &e.State, &e.Consumers, &e.States}
+		return []any{&e.ID, &e.Topic, &e.Type, &e.Aggregate, &e.Version, &e.At, &e.Tenant, &e.Key, &e.RecordKey, &e.InboxState, &e.State, &e.Consumers, &e.States, &e.DueAt}
 	}, s.statement(searchDescribeSQL), f.Args(pq.Array(ids), limit)...)
 }
 

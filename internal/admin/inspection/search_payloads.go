@@ -38,7 +38,7 @@ var ErrPayloadsHidden = errors.New("only a role that may read the payloads of ou
 
 // These texts explain an empty result.
 const (
-	NoPayloadMatches = "The text must match byte by byte, so case and JSON's escapes matter. Spaces matter too, except between the values of JSON. " +
+	NoPayloadMatches = "The text must match byte by byte, except for the kind and amount of white space. So case and JSON's escapes matter. " +
 		"Compressed, encrypted and base64 payloads do not match. " + TryMetadata
 	TryMetadata = "To search a message's own metadata, run: millrace event search --metadata KEY=VALUE"
 )
@@ -59,7 +59,7 @@ const maxListed = 100_000
 // timeMargin widens the positions of a period, because positions grow only roughly with time.
 const timeMargin = 10_000
 
-// Payloads finds the events whose payload contains one of the spellings of a text. Each step has a short transaction of its own, so a search
+// Payloads finds the events whose payload contains a text. Each step has a short transaction of its own, so a search
 // delays no vacuum and no migration. An erased event has no payload. No error has the text.
 type Payloads struct {
 	DB     *sql.DB
@@ -91,7 +91,7 @@ func (p Payloads) Find(ctx context.Context) (Found, error) {
 	if err != nil {
 		return Found{}, err
 	}
-	w := &walk{Payloads: p, at: at, size: firstStep}
+	w := p.walkFrom(at)
 	if err := p.search().checkPayloadRights(ctx); err != nil {
 		return Found{}, err
 	}
@@ -118,7 +118,7 @@ func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, er
 	if err := p.search().checkPayloadRights(ctx); err != nil {
 		return nil, err
 	}
-	w := &walk{Payloads: p, size: firstStep}
+	w := p.walkFrom(place{})
 	for len(ids) > 0 {
 		err := w.sized(ctx, maxInboxStep, func() error {
 			step := ids[:min(w.size, len(ids))]
@@ -149,6 +149,7 @@ func (s Search) checkPayloadRights(ctx context.Context) error {
 type walk struct {
 	Payloads
 
+	text   []any // the parameters of payload_text.sql
 	at     place
 	size   int           // rows of the next step
 	took   time.Duration // by the last statement on payloads, without the step's other round trips
@@ -159,6 +160,10 @@ type walk struct {
 
 	listed     []failedRow // the next rows of the inbox to read
 	listedLast bool        // no row follows those
+}
+
+func (p Payloads) walkFrom(at place) *walk {
+	return &walk{Payloads: p, text: new(newWantedText(p.Text)).args(), at: at, size: firstStep}
 }
 
 // failedRow names a dead, parked or blocked row of the inbox.
@@ -333,7 +338,7 @@ func (w *walk) advance(ctx context.Context, next place, ids []string) (err error
 func readPayloads[T any](ctx context.Context, w *walk, planning postgres.Planning, places func(*T) []any, statement string, args ...any) (rows []T, err error) {
 	limits := postgres.Tx{Statement: stepTimeout, Lock: stepTimeout / 2, Planning: planning}
 	err = postgres.Tx{ReadOnly: true}.Run(ctx, w.DB, func(tx *sql.Tx) error {
-		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), encodeSpellings(w.Text)).Scan(new(bool))
+		err := postgres.QueryRow(ctx, tx, limits.In(payloadTextSQL), w.text...).Scan(new(bool))
 		if err != nil {
 			return err
 		}

@@ -72,17 +72,31 @@ func (t Timer) String() string {
 	return fmt.Sprintf("topic %s, type %s, key %s", t.Topic, t.EventType, t.Key)
 }
 
+// Place returns the timer's place in a listing.
+func (t Timer) Place() Place { return Place{t.State == Refused, t.DueAt, t.ID} }
+
 // Filter selects timers. An empty field matches all.
 type Filter struct {
 	State, Topic, EventType, Key string
 	IDs                          []int64
+
+	// After continues a listing of timers: set it to the Place of the last one that you have read.
+	After Place
+}
+
+// Place is a place in a listing. The zero value is its start.
+type Place struct {
+	Refused bool
+	DueAt   time.Time
+	ID      int64
 }
 
 // List returns up to limit timers: first the refused ones, then the others in the order of their times.
 func List(ctx context.Context, db postgres.Querier, schema string, f Filter, limit int) ([]Timer, error) {
 	list, err := postgres.Collect(ctx, db, func(t *Timer) []any {
 		return []any{&t.ID, &t.State, &t.Topic, &t.EventType, &t.Key, &t.DueAt, &t.EventID, &t.Failures, &t.LastError}
-	}, postgres.Statement(listSQL, schema), f.State, f.Topic, f.EventType, f.Key, pq.Array(f.IDs), limit)
+	}, postgres.Statement(listSQL, schema), f.State, f.Topic, f.EventType, f.Key, pq.Array(f.IDs), limit,
+		f.After.Refused, f.After.DueAt, f.After.ID)
 	if err != nil {
 		return nil, fmt.Errorf("list timers: %w", err)
 	}

@@ -1,7 +1,7 @@
 -- Reads the entries in a range of ids, the newest first. The rows that one transaction wrote for one action are one entry.
 -- The rows that a replay wrote for its events are left out. Those of older programs name no replay: actor, reason and time show it.
 -- $1 lowest and $2 highest id, $3 actor, $4 words of the action ('' matches all), $5 since, $6 until (null = no end), $7 whether each row
--- is an entry, $8 most entries.
+-- is an entry, $8 most entries, $9 the id of a row whose entry alone is wanted (0 = all).
 -- Rows: id, transaction, time, actor, action, subject, reason, event_id, job id, rows, events that its detail counts.
 -- Index: audit_pkey; replay is read, which has one row for each job.
 with replays as materialized (
@@ -14,6 +14,7 @@ with replays as materialized (
    where a.id between $1::bigint and $2::bigint
      and ($3::text = '' or a.actor = $3)
      and ($4::text = '' or strpos('.' || replace(a.action, '_', '.') || '.', '.' || replace($4, '_', '.') || '.') > 0)
+     and ($9::bigint = 0 or (a.xid, a.action, a.actor, a.reason) = (select xid, action, actor, reason from {{schema}}.audit where id = $9))
      and a.at between $5::timestamptz and coalesce($6::timestamptz, 'infinity')
      and ($7::boolean or a.action <> 'inbox.replay'
           or not coalesce(a.detail -> 'replay_id' <> 'null', a.at between r.began and r.ended, false))

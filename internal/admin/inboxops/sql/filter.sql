@@ -6,5 +6,5 @@ and ($3::text = '' or event_id = $3) and ($4::text = '' or error_class = $4)
 and ($5::text = '' or coalesce(fingerprint, 'none') = $5) and ($6::text = '' or owner = $6)
 and (($7::text[])[1] = '' or coalesce(headers ->> 'event_type', headers ->> 'name') = ($7::text[])[1])
 and (($7::text[])[2] = '' or headers ->> 'tenant' = ($7::text[])[2]) and ($8::bytea is null or record_key = $8)
-and last_error like all($9::text[])
+and (last_error like all($9::text[]) or replace(last_error, chr(10), ' ') like all($9)) -- a field of one line has spaces for line breaks
 and updated_at between $10::timestamptz and coalesce($11::timestamptz, 'infinity')

@@ -1,4 +1,4 @@
--- Reads a replay with the number of its events by result. Nobody collects results after a stop, so it looks up those that were open.
+-- Reads a replay with the number of its events by result. Only a Replayer collects results, so it looks up those that are open.
 -- $1 replay_id. Rows: at most 1. Index: replay_pkey, replay_event_pkey, inbox_pkey, job_halt_pkey.
 select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''), r.per_second, r.max_error_ratio,
        coalesce(r.stop_reason, ''), coalesce(r.lease_until > {{schema}}.clock(), false), r.created_at, r.updated_at,
@@ -21,5 +21,5 @@ select r.id::text, r.state, r.filter, r.actor, r.reason, coalesce(r.override, ''
           count(*) filter (where i.deaths <= e.deaths and {{skipped}}) as skipped
      from {{schema}}.replay_event e
     cross join lateral {{replayed_row}} i
-    where r.state <> 'running' and counted.released > 0 and e.replay_id = r.id and e.result = 'released') late
+    where counted.released > 0 and e.replay_id = r.id and e.result = 'released') late
  where r.id = $1::uuid

@@ -6,7 +6,7 @@ select r.id::text, case when (r.request -> 'new')::boolean then 'rebuild' else '
             when not h.cancel then 'stopped' else 'interrupted' end,
        r.consumer || ' on ' || r.topic, r.actor, r.reason,
        coalesce(case when h.cancel then 'cancelled' else 'stopped' end || ' by ' || h.actor || ': ' || h.reason, ''),
-       r.driven, r.total, r.done, 0, 0, r.created_at
+       r.driven, r.total, r.done, 0, 0, r.created_at, 0
   from (select *, coalesce(lease_until > {{schema}}.clock(), false) as driven
           from {{schema}}.ledger_refill where id = coalesce($1::uuid, id) order by ended, id desc limit $2::integer) r
   left join {{schema}}.job_halt h on h.job_id = r.id

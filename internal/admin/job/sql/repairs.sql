@@ -4,7 +4,7 @@ select r.id::text, 'repair',
             when h.cancel then 'cancelled' when r.state = 'done' then 'done' when not h.cancel then 'stopped' else 'interrupted' end,
        'run ' || r.run_id, r.actor, r.reason,
        coalesce(case when h.cancel then 'cancelled' else 'stopped' end || ' by ' || h.actor || ': ' || h.reason, ''),
-       r.driven, e.total, e.done, 0, 0, r.created_at
+       r.driven, e.total, e.done, 0, 0, r.created_at, 0
   from (select *, coalesce(lease_until > {{schema}}.clock(), false) as driven
           from {{schema}}.ledger_repair where id = coalesce($1::uuid, id) order by state = 'done', id desc limit $2::integer) r
   left join {{schema}}.job_halt h on h.job_id = r.id
