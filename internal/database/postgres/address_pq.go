@@ -81,7 +81,7 @@ func (r pqReading) usesSystemRoots() bool {
 	return !slices.ContainsFunc(attemptsOf(&r.pool.ConnConfig.Config), hasRoots)
 }
 
-// resolveUnambiguous is resolveForPQ for NewConnector and the command. Their addresses are often written for lib/pq, so it refuses one
+// resolveUnambiguous is resolveForPQ for NewConnector. Its addresses are often written for lib/pq, so it refuses one
 // which that driver would take to another server.
 func resolveUnambiguous(address connstring.Address) (pqReading, error) {
 	r, err := resolveForPQ(address)

@@ -1,14 +1,9 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,12 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/stdlib"
-
-	"github.com/millrace-go/millrace/internal/format/connstring"
 )
 
 // CommandConnector opens the connections of the millrace command, with pgx. They work behind a pooler in transaction mode, and their
-// statements end at most Grace after their context. It reads password files and certificates for each connection.
+// statements end at most Grace after their context. It reads the address as ParsePool does, with its files, for each connection.
 type CommandConnector struct {
 	Address string
 	Login   ReadLogin
@@ -35,9 +28,6 @@ func (CommandConnector) Driver() driver.Driver { return stdlib.GetDefaultDriver(
 
 // Connect implements driver.Connector.
 func (c CommandConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	if _, err := read(c.Address, resolveForCommand); err != nil {
-		return nil, err
-	}
 	config, err := PrepareLogin(ctx, c.Address, func(ctx context.Context, config *pgx.ConnConfig) error {
 		return errors.Join(c.Login.Into(ctx, &config.User, &config.Password), useStandardText(config.RuntimeParams))
 	})
@@ -58,21 +48,6 @@ func (c CommandConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	inUTC := &pgtype.TimestamptzCodec{ScanLocation: time.UTC} // so that output does not depend on the operator's machine
 	conn.Conn().TypeMap().RegisterType(&pgtype.Type{Name: "timestamptz", OID: pgtype.TimestamptzOID, Codec: inUTC})
 	return conn, nil
-}
-
-// resolveForCommand also refuses a private key that every user may read, as psql and lib/pq do. pgx has no such check.
-func resolveForCommand(address connstring.Address) (pqReading, error) {
-	r, err := resolveUnambiguous(address)
-	if err != nil || r.needsPGX || r.config.SSLMode == "disable" || runtime.GOOS == "windows" {
-		return r, err
-	}
-	home, _ := os.UserHomeDir() // without one, there are no default files
-	_, certErr := os.Stat(cmp.Or(r.config.SSLCert, filepath.Join(home, ".postgresql", "postgresql.crt")))
-	key, keyErr := os.Stat(cmp.Or(r.config.SSLKey, filepath.Join(home, ".postgresql", "postgresql.key")))
-	if certErr == nil && keyErr == nil && key.Mode().Perm()&0o007 != 0 {
-		return r, fmt.Errorf("%w: every user has access to the file of sslkey: run chmod o-rwx on it", ErrAddress)
-	}
-	return r, nil
 }
 
 // descriptions is pgx's default size of that cache. An address that is shared with a service may turn the cache off.
