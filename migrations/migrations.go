@@ -83,8 +83,9 @@ var (
 	errServerVersion = errors.New("PostgreSQL 14 or newer is required")
 )
 
-// Up creates the schema if needed and applies each pending migration in its own transaction. If tables were emptied, it puts back
-// the rows that Millrace needs. Any number of processes may call Up at once: one works, and the others wait.
+// Up creates the schema and all tables in one transaction, unless the server's lock table lacks the room for that. On existing tables,
+// it applies each pending migration in its own transaction. If tables were emptied, it puts back the rows that Millrace needs. Any
+// number of processes may call Up at once: one works, and the others wait.
 //
 // A migration waits 200 ms for a table that is in use, so that it does not block your writers. It then rolls back and tries again,
 // as long as ctx allows. The wait doubles up to Config.LockWait. It takes the consumers' tables before all others, and that wait
@@ -110,6 +111,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 	}
 	migrated := false
 	for done := false; !done; {
+		var pending bool
 		err := m.step(ctx, "up", func(tx *sql.Tx, p *patience) error {
 			f, err := m.inspect(ctx, tx)
 			if err != nil {
@@ -122,11 +124,17 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 			if err != nil {
 				return err
 			}
-			if done = version >= int64(len(m.scripts)); done {
+			pending = version < int64(len(m.scripts))
+			if done = !pending; done {
 				return m.repair(ctx, tx, f, int(version))
 			}
 			if !migrated {
 				if err := m.execute(ctx, tx, m.requireFreeNames(int(version))); err != nil {
+					return err
+				}
+			}
+			if version == 0 {
+				if done, err = m.create(ctx, tx); done || err != nil {
 					return err
 				}
 			}
@@ -135,7 +143,7 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 		if err != nil {
 			return err
 		}
-		migrated = migrated || !done
+		migrated = migrated || pending
 	}
 	err = errors.Join(m.warnOfEncoding(ctx), m.warnOfIndexes(ctx))
 	if migrated {
