@@ -17,6 +17,9 @@ import (
 
 const insufficientPrivilege = "42501"
 
+// inUse is a condition on pg_proc. It leaves out the functions that exist only because the grants of 0.14.0 name them.
+const inUse = "proname not in ('outbox_valid', 'refuse_older_cleaner', 'refuse_older_run')"
+
 // object is a table, view or sequence as the catalog has it.
 type object struct {
 	name, kind string // r, v or S
@@ -96,7 +99,7 @@ func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 	for _, o := range catalog(t, db) {
 		require.Contains(t, strings.Fields(revoked), "millrace."+o.name)
 	}
-	for _, name := range testkit.Column[string](t, db, "select proname::text from pg_proc where pronamespace = 'millrace'::regnamespace") {
+	for _, name := range testkit.Column[string](t, db, "select proname::text from pg_proc where pronamespace = 'millrace'::regnamespace and "+inUse) {
 		require.Contains(t, granted, "."+name+"(", "decide who may call an added function: list it as common or private in internal/database/privilege/privilege.go")
 	}
 }
@@ -107,7 +110,7 @@ func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	callable := func(role string) []string {
 		return testkit.Column[string](t, db, `select proname::text from pg_proc
-			where pronamespace = 'millrace'::regnamespace and has_function_privilege($1, oid, 'execute') order by 1`, role)
+			where pronamespace = 'millrace'::regnamespace and has_function_privilege($1, oid, 'execute') and `+inUse+" order by 1", role)
 	}
 	for _, name := range []string{"adopt_read", "adopt_write", "adopt_redirect"} {
 		testkit.Exec(t, db, "create function millrace."+name+"() returns int return 1; revoke all on function millrace."+name+" from public")

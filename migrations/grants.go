@@ -142,7 +142,7 @@ func (c Config) qualified(objects ...string) string {
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It fails, and names the roles, if one does
 // not exist, is a superuser or has the rights of the tables' owner.
 //
-// If Peer is the only purpose, the tables may lack migrations, such as those of a service that still runs 0.13.0. ApplyGrants then
+// If Peer is the only purpose, the tables may lack migrations, because another service owns them. ApplyGrants then
 // leaves out the missing objects.
 func ApplyGrants(ctx context.Context, tx *sql.Tx, config Config, roles Roles) error {
 	statements, err := Grants(config, roles)

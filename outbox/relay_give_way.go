@@ -51,7 +51,7 @@ func spareFor(c tables.Census, relayID string) string {
 	return spare.ID
 }
 
-// otherCluster reports whether both clusters are known, and differ. Only a relay of an earlier release registers with another cluster.
+// otherCluster reports whether both clusters are known, and differ. A relay with another cluster registers while its brokers do not answer.
 func otherCluster(own string, r tables.RelayEntry) bool {
 	return own != "" && r.ClusterID != "" && r.ClusterID != own
 }

@@ -25,7 +25,7 @@ import (
 // leastRights takes every right from ROLE that readiness does not ask of a relay and a plain consumer.
 const leastRights = `set local search_path = millrace;
 revoke all on all functions in schema millrace from public, ROLE;
-grant execute on function anchor, broker, clock, emptied, first_blocked, first_due, inbox_valid, mark_event to ROLE;
+grant execute on function anchor, broker, clock, emptied, first_blocked, first_due, mark_event to ROLE;
 revoke all on audit, external_effect, external_unknown, inbox_call, inbox_rate, inbox_route, inbox_suspect, inbox_stuck, outbox_timer, outbox_series,
 	outbox_carrier, ledger_resend, ledger_run, inbox_lag, inbox_topic, inbox_consumer, retention_consumer, retention_control, replay, replay_event from ROLE;
 revoke delete on inbox from ROLE;`

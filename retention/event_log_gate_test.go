@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/retention"
 )
@@ -54,19 +53,6 @@ func TestTheLogNeedsNoAnswerFromKafka(t *testing.T) {
 		r.consumed("mails", "%", 20*day)
 		require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
 	}
-}
-
-func TestOlderCleanersAreRefusedOnTheLog(t *testing.T) {
-	t.Parallel()
-	const acquire = "update millrace.retention_control set cleaner_id = gen_random_uuid(), lease_until = now()"
-	r := newRig(t)
-	r.exec(acquire)
-	r.exec("select millrace.require_broker('postgres')")
-	_, err := r.db.Exec("update millrace.retention_control set lease_until = now()")
-	require.Equal(t, "MR002", postgres.State(err), "a renewal")
-	r.clean(retention.Config{})
-	_, err = r.db.Exec(acquire)
-	require.Equal(t, "MR002", postgres.State(err))
 }
 
 func TestOtherBrokersNeedNoRightOnTheLog(t *testing.T) {

@@ -95,13 +95,13 @@ func TestARefusedCheckIsLoggedOnceAndFailsNothing(t *testing.T) {
 	}
 }
 
-// If this fails after you have added a migration, set the constant format to its version.
+// If this fails after you have added a migration, list it here, or set oldestVersion to its version.
 func TestOnlyADispensableMigrationMayBePending(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	all, err := migrations.Status(t.Context(), db, migrations.Config{})
 	require.NoError(t, err)
-	dispensable := []string{"outbox_kafka", "unapplied_versions", "cheaper_append", "quick_wake_up", "lean_inbox", "checks_in_a_trigger", "topic_partitioner"}
+	dispensable := []string{"topic_partitioner", "no_older_programs"}
 	uses := setup.Uses{Relay: true, Consumer: true}
 	for pending := len(all) - 1; ; pending-- {
 		require.NoError(t, migrations.Down(t.Context(), db, migrations.Config{}))

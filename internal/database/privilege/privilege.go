@@ -86,7 +86,7 @@ var (
 		"first_blocked(text, text, bytea, bigint)", "first_due(text, text, timestamptz, timestamptz, timestamptz)",
 		"inbox_valid(text, text, text, timestamptz, jsonb)", "last_version(text, text)", "lineage()", "log_closed_at()", "log_end(text)",
 		"mark_event(text, text, integer, text, integer, bigint, timestamptz, bytea, bytea, text, text, bigint)",
-		"move_timer(text, text, text, timestamptz)", "outbox_valid(text, text, text, integer, text, text, bigint)", "outbox_wake_up()",
+		"move_timer(text, text, text, timestamptz)", "outbox_wake_up()",
 		"publish(text, text, jsonb, text, text, bigint, integer, text, text, text, text, timestamptz, jsonb, bytea, boolean, integer)",
 		"publish_outbox(boolean)", "read_until(text, text)", "require_anchor(text)",
 		"release_call(text, text, uuid, integer)", "sequences_in_use(boolean)",
@@ -100,7 +100,7 @@ var (
 		"fire_timers(bigint[], bigint)", "declare_consumers(uuid, text, jsonb)", "unskip(text, text[])", recordOutcome, "require_broker(text)", appendLog, readLog,
 		"mark_purged(text, text, integer, boolean, bigint[], timestamptz[], timestamptz[])", replaceOutcome,
 		"begin_reading()", "check_event()", "guard_presence()", "keep_erased()", "note_archive()", "note_cursor()", "note_purged()", "note_purged_duplicates()", "note_start()",
-		"obey_broker()", "obey_carrier()", "refuse_older_cleaner()", "refuse_older_run()", "withhold_erased()",
+		"obey_broker()", "obey_carrier()", "withhold_erased()",
 	}
 	Functions = slices.Concat(commonFunctions, PrivateFunctions)
 )
@@ -232,8 +232,7 @@ var rights = map[string][]Right{
 		on("outbox_control", "SELECT"), on("outbox_control", "UPDATE", "version"),
 		on("outbox_topic", "SELECT"), on("outbox_topic", "UPDATE", "partitions confirmed_at"),
 		on("outbox_kafka", "SELECT"), on("outbox_kafka", "INSERT UPDATE", "cluster_id"),
-		// The publish command reads these two tables. Up to version 0.13.0, it also writes them.
-		on("publish_run", "SELECT INSERT DELETE"), on("publish_run", "UPDATE", "head witness complete"), on("publish_number", "SELECT INSERT DELETE"),
+		on("publish_run", "SELECT"), on("publish_number", "SELECT"), // so that the publish command does not double an import without a name
 		// A correction is a new event.
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		on("aggregate_version", "SELECT INSERT"), on("aggregate_version", "UPDATE", "version"),

@@ -26,6 +26,10 @@ var (
 // schemaKind is the Kind of the right to use the schema.
 const schemaKind = "schema"
 
+// oldestVersion is the newest migration of the previous release. A process is not ready on older tables. If it needs a later
+// migration, its check reports the missing table or function.
+const oldestVersion = 60
+
 // ErrOutdated means that the schema lacks a migration.
 var ErrOutdated = errors.New(`the tables are missing or outdated: run "millrace migrate up"`)
 
@@ -78,7 +82,7 @@ func (g *Gaps) add(r privilege.Right, absent bool) {
 
 // split returns the gaps that stop a process's events, and the others.
 func (g Gaps) split(u Uses) (needed, spare Gaps) {
-	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < postgres.OldestFormat}
+	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < oldestVersion}
 	spare = Gaps{schema: g.schema, role: g.role}
 	for i, r := range g.Rights {
 		if u.needs(r) {

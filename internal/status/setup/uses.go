@@ -34,9 +34,9 @@ var (
 	ofCalls   = strings.Fields("external_effect inbox_call take_call release_call erased")
 	// Every purpose has these functions, but relays and consumers do not call them.
 	ofOthers = strings.Fields(`cancel_timer move_timer last_version conflicting_event publish publish_outbox outbox_wake_up sequences_in_use
-		before_start broker_is_open durable edits_of lineage log_closed_at outbox_valid read_until`)
-	// Every purpose has these functions too, but only consumers call them. They call inbox_valid only before migration 59.
-	ofConsumers = strings.Fields("first_blocked first_due inbox_valid mark_event")
+		before_start broker_is_open durable edits_of inbox_valid lineage log_closed_at read_until`)
+	// Every purpose has these functions too, but only consumers call them.
+	ofConsumers = strings.Fields("first_blocked first_due mark_event")
 	// A relay reads these tables only for the metrics.
 	relayReports = strings.Fields(`outbox_series outbox_log inbox inbox_lag inbox_pause inbox_topic inbox_offset inbox_consumer inbox_process
 		external_unknown retention_consumer retention_control ledger_run replay replay_event`)
