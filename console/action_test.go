@@ -48,6 +48,7 @@ func TestAConfirmationIsRefusedIfAsManyOtherEventsMatch(t *testing.T) {
 			s := newSite(t, 3)
 			s.exec(c.before)
 			preview := s.expect(http.StatusOK, path, c.fields)
+			s.expect(http.StatusConflict, path, c.fields+"&confirm=1&reason=why&previewed=") // a count alone confirms nothing
 			s.exec(c.meanwhile)
 			audited := s.value("select count(*) from millrace.audit")
 			refusal := s.expect(http.StatusConflict, path, confirmation(preview))

@@ -20,8 +20,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/console"
-	"github.com/millrace-go/millrace/internal/admin/redelivery"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -239,7 +240,7 @@ func TestAChangeNeedsAReasonAndThePreviewedCount(t *testing.T) {
 	require.Contains(t, s.get("failures?group=f10"), "<b>2</b>")
 	require.NotContains(t, s.get("failures?group=f10"), "f20")
 	require.Contains(t, s.get("dlq-discard"), "millrace dlq discard --since 1970-01-01 --confirm 8")
-	require.Contains(t, s.get("dlq-discard?group=f10"), "millrace dlq discard --group f10 --confirm 2 --reason REASON")
+	require.Regexp(t, `millrace dlq discard --group f10 --confirm 2:\w+ --reason REASON`, s.get("dlq-discard?group=f10"))
 	require.Contains(t, s.expect(http.StatusConflict, "dlq-discard?group=f10", "confirm=2&reason=+"), "Give a reason")
 	for _, action := range []string{"dlq-discard", "dlq-replay"} {
 		require.Contains(t, s.expect(http.StatusConflict, action+"?group=f10", "confirm=1&reason=why"), "differ from your preview")
@@ -279,9 +280,9 @@ func TestAPassedEventIsSentOnlyWithAnOverride(t *testing.T) {
 	publisher, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: connection}, nil)
 	require.NoError(t, err)
 	defer publisher.Close()
-	request := redelivery.RepairRequest{EventIDs: []string{"new"}}
-	request.By.Actor, request.By.Reason = "ann", "why"
-	_, err = redelivery.Of(l).Repair(t.Context(), publisher, request)
+	client, err := admin.New(s.db, admin.Config{}, nil)
+	require.NoError(t, err)
+	_, err = client.Repair(publisher, admin.RepairRequest{EventIDs: []string{"new"}}).Apply(t.Context(), admin.Any, inbox.By{Actor: "ann", Reason: "why"})
 	require.NoError(t, err)
 
 	s.serve(s.db, console.Config{Publisher: publisher})

@@ -64,8 +64,15 @@ func (s *site) value(statement string) string {
 	return testkit.Scan[string](s.t, s.db, statement)
 }
 
-// send posts the form, or gets the page if the form is empty.
+// send posts the form, or gets the page if the form is empty. If an operator's form confirms only a count, it gets the digest of a
+// current preview, as in a browser.
 func (s *site) send(role console.Role, path, form string, header ...string) *httptest.ResponseRecorder {
+	if role == console.Operator && strings.Contains(form, "confirm=") && !strings.Contains(form, "previewed=") {
+		preview := s.send(role, path, strings.Replace(form, "confirm=", "unconfirmed=", 1)).Body.String()
+		if digest := previewedField.FindStringSubmatch(preview); digest != nil {
+			form += "&previewed=" + digest[1]
+		}
+	}
 	request := httptest.NewRequest(http.MethodGet, "/"+strings.TrimPrefix(path, "./"), strings.NewReader(form))
 	if form != "" {
 		request.Method = http.MethodPost
@@ -90,6 +97,8 @@ func (s *site) get(path string) string {
 	s.t.Helper()
 	return s.expect(http.StatusOK, path, "")
 }
+
+var previewedField = regexp.MustCompile(`name="previewed" value="([^"]*)"`)
 
 var nextLink = regexp.MustCompile(`rel="next" href="([^"]*)"`)
 

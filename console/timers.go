@@ -32,7 +32,8 @@ func (c *console) cancelTimer(ctx context.Context, ch *change) error {
 		return gone
 	}
 	ch.Summary = "the timer of " + found[0].String()
-	ch.add(found[0].EventID, "due at "+found[0].DueAt.Format(time.RFC3339), nil)
+	ch.Count, ch.covered = 1, []string{text}
+	ch.list(found[0].EventID, "due at "+found[0].DueAt.Format(time.RFC3339))
 	ch.command("timers cancel", []string{text})
 	return nil
 }

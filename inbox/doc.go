@@ -34,16 +34,12 @@
 //
 // # For operators
 //
-// The command and the console list, correct and discard dead letters. In your own program, [Store.Show] reads one, and [Store.Replay]
-// makes it due again.
-//
-// To replay many, [Store.BeginReplay] stores the list of the selected events, and a [Replayer] makes them due. The consumer's
-// [Subscriber] then emits them to the same middleware and handler.
+// [Store.Show] reads a dead letter, and [Store.Replay] makes it due again. The consumer's [Subscriber] then emits it to the same
+// middleware and handler. Package admin lists, replays, corrects and discards many, as the command and the console do.
 package inbox
 
-// This package only declares and documents what users call. The work is done by the engine, internal/inbox, and by the operator's
-// code, internal/admin/inboxops.
+// This package only declares and documents what users call. The engine, internal/inbox, does the work.
 //
 // go doc hides the fields of an alias for another package's type. So each struct is declared here again, and converted. The compiler
-// checks such a conversion only if the fields have identical types. That is why the small structs inside others, such as Cursor, are
+// checks such a conversion only if the fields have identical types. That is why the small structs inside others, such as Ref, are
 // aliases of a struct without a name. convert_internal_test.go checks the conversions that list their fields.

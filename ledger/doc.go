@@ -26,7 +26,7 @@
 // # For operators
 //
 // [Report] lists the first exceptions, and "millrace reconcile report -o jsonl" all. "millrace reconcile explain" records why one is
-// acceptable. [Ledger.Repair] sends missing events again, and [Ledger.Refill] gives a consumer the events that it has missed.
+// acceptable. Package admin sends missing events again, and gives a consumer the events that it has missed.
 package ledger
 
 // The names of the files say whom they serve.
@@ -39,15 +39,11 @@ package ledger
 //	source*, target*  the application's own tables
 //	outside*          peers, readers and producers of other services
 //	schedule*         runs at intervals, and the watch on the oldest waiting event
-//
-// The operator:
-//
-//	operator*         findings, explanations, repairs and refills
 
 // The special cases are explained where they are handled:
 //
-//	a recreated topic                  internal/incarnations
-//	the order of sending               internal/sending
+//	a recreated topic                  internal/reconciliation/incarnations, at the root of the module
+//	the order of sending               internal/reconciliation/sending
 //	findings that outlive a run        run_history.go
 //	a compacted topic                  pass_compacted.go
 //	another broker than Kafka          run_without_kafka.go

@@ -20,12 +20,12 @@ const (
 	KindProjectionBehind   = "projection_behind"    // a target below what its consumer has done
 	KindProjectionAhead    = "projection_ahead"     // a target above what its consumer has done
 	KindVersionGap         = "version_gap"          // a version missing between others of its aggregate
-	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: Ledger.Refill
+	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: admin.Client.Refill
 	KindDuplicateOperation = "duplicate_operation"  // a Source lists an id twice, or more operations for a version than it has events
-	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or Ledger.Refill
+	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or admin.Client.Refill
 	KindUncertainRestore   = "uncertain_restore"    // records whose effects a restore may have lost, and that the consumer could not safely read again
 	KindPeerUnreachable    = "peer_unreachable"     // the run could not ask a Peer or about a Reader; it cannot be explained
-	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: Ledger.Refill
+	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: admin.Client.Refill
 )
 
 // FindingOpen is the State of a finding on which a person must act. After "millrace reconcile explain", its State is "explained".

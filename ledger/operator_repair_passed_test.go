@@ -8,15 +8,15 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/admin/redelivery"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
 )
 
 // passed lists the passed events of a report, each with the event that has passed it.
-func passed(report redelivery.RepairReport) (list []string) {
+func passed(report admin.RepairReport) (list []string) {
 	for _, e := range report.PassedEvents {
 		list = append(list, e.EventID+" "+e.Detail)
 	}
@@ -44,22 +44,22 @@ func TestARepairLeavesOutEventsThatANewerOneHasPassed(t *testing.T) {
 	s.run(s.bare())
 
 	want := []string{"price0-v1 passed by price0-v3", "price0-v2 passed by price0-v3"}
-	plan, err := redelivery.Of(s.ledgerAs(migrations.Operator)).PlanRepair(t.Context(), redelivery.RepairRequest{})
+	plan, err := remediesOf(s.ledgerAs(migrations.Operator)).PlanRepair(t.Context(), repairRequest{})
 	require.NoError(t, err)
 	require.Equal(t, want, passed(plan))
 	require.Equal(t, []int64{5, 3, 2, 2}, []int64{plan.Found, plan.Count, plan.Skipped, plan.Passed})
 
-	l, request := redelivery.Of(s.ledgerAs(migrations.Reconcile)), redelivery.RepairRequest{By: operator, PerSecond: 1e6}
+	l, request := remediesOf(s.ledgerAs(migrations.Reconcile)), repairRequest{By: operator, PerSecond: 1e6}
 	report, err := l.Repair(t.Context(), s.publisher(), request)
-	require.ErrorIs(t, err, redelivery.ErrPassed)
+	require.ErrorIs(t, err, admin.ErrPassed)
 	require.Equal(testkit.Promise(t), []string{"keyless", "payment0-v1", "payment0-v2"}, sent(report))
 	require.Equal(t, want, passed(report))
 	require.Equal(t, []string{"price0-v1", "price0-v2"}, missing(s.run(s.bare())))
 
 	request.EventIDs = []string{"price0-v1"}
 	_, err = l.Repair(t.Context(), s.publisher(), request)
-	require.ErrorIs(t, err, redelivery.ErrPassed, "a name is no override")
-	require.Equal(t, []string{"price0-v1", "price0-v2"}, sent(s.repair(s.bare(), redelivery.RepairRequest{Override: true})))
+	require.ErrorIs(t, err, admin.ErrPassed, "a name is no override")
+	require.Equal(t, []string{"price0-v1", "price0-v2"}, sent(s.repair(s.bare(), repairRequest{Override: true})))
 	require.Equal(t, 1, value[int](s, `select count(*) from millrace.audit where detail @> '{"override": true}'`))
 	require.Empty(t, missing(s.run(s.bare())))
 }
@@ -82,8 +82,8 @@ func TestOnlyAnEventThatIsNewerAndWasSentLaterPasses(t *testing.T) {
 			c.first.id, c.second.id = "first", "second"
 			s.writeReceipted(c.first, c.second)
 			s.run(s.bare())
-			s.repair(s.bare(), redelivery.RepairRequest{EventIDs: []string{c.resent}})
-			plan, err := redelivery.Of(s.ledger(s.bare())).PlanRepair(t.Context(), redelivery.RepairRequest{})
+			s.repair(s.bare(), repairRequest{EventIDs: []string{c.resent}})
+			plan, err := remediesOf(s.ledger(s.bare())).PlanRepair(t.Context(), repairRequest{})
 			require.NoError(t, err)
 			require.Equal(t, c.want, passed(plan))
 		})
@@ -106,14 +106,15 @@ func TestAnEventThatIsPassedDuringTheRepairIsLeftOut(t *testing.T) {
 	s := newShop(t, 1)
 	s.writeReceipted(receipted{id: "first", offset: 1, at: 1000}, receipted{id: "second", offset: 2, at: 2000})
 	s.run(s.bare())
+	const recheckPause = 10 // as in package admin
 	began := time.Now()
 	publisher := interleaving{s.publisher(), func() {
-		slowSend := time.After(redelivery.RecheckPause * time.Since(began)) // it outlasts the pause after any search so far
+		slowSend := time.After(recheckPause * time.Since(began)) // it outlasts the pause after any search so far
 		s.writeReceipted(receipted{id: "newer", at: 3000})
 		<-slowSend
 	}}
-	report, err := redelivery.Of(s.ledger(s.bare())).Repair(t.Context(), publisher, redelivery.RepairRequest{By: operator, PerSecond: 1e6})
-	require.ErrorIs(t, err, redelivery.ErrPassed)
+	report, err := remediesOf(s.ledger(s.bare())).Repair(t.Context(), publisher, repairRequest{By: operator, PerSecond: 1e6})
+	require.ErrorIs(t, err, admin.ErrPassed)
 	require.Equal(t, []string{"first"}, sent(report))
 	require.Equal(t, []string{"second passed by newer"}, passed(report))
 }

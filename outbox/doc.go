@@ -26,8 +26,8 @@
 // # For relays and operators
 //
 // A service can skip the rest. [Subscriber] is the relay, which reads committed events so that they can be sent. Package forwarder runs
-// it for you. [Operator] counts events, pauses topics and edits the events that could not be sent. The command millrace and the
-// web console do more. The comments of Subscriber and Operator use these words:
+// it for you. Package admin counts events, pauses topics and repairs the events that could not be sent, as the command and the
+// console do. The comments of both use these words:
 //   - An event's position is its number in the outbox. Its aggregate is the business object that it is about, such as one order.
 //   - A shard is a part of the outbox. One relay at a time owns it, under a lease that the relay must keep renewing.
 //   - A receipt records that the broker has acknowledged an event.
@@ -45,10 +45,6 @@ package outbox
 //	relay*                  the Subscriber, whose loop is in relay_session.go
 //	tables*                 versions and lookups by schema
 //	connector*, reconnect*  connections that follow a failover
-//
-// The operator:
-//
-//	operator*               count, edit and pause, through internal/database/outboxdb
 
 // An operator can change a parked event or pause a topic while the relay runs, and the relay must notice that. So the operator's
 // transaction raises the counter outbox_control.version. Each of the relay's reads also returns that counter. If it has changed, the relay

@@ -64,7 +64,7 @@ func TestTheStepsAfterALossOfKafkaOfARegionAndOfTheProducersDatabase(t *testing.
 	s.await("billing", "select count(*) from invoice where number = 66", 4)
 	s.await("east", "select count(*) from millrace.outbox where aggregate_version = 67", 2)
 	s.reconcile("east")
-	s.run("east", new(any), "reconcile", "explain", "extra_in_topic", "--topic", "orders.east", "--confirm", "2", "--reason", "lost in the restore")
+	s.confirm("east", 2, "reconcile", "explain", "extra_in_topic", "--topic", "orders.east", "--reason", "lost in the restore")
 	s.allBalanced()
 }
 
@@ -87,7 +87,7 @@ func (s *system) workUpTo(orders int) {
 func (s *system) resend(events int) {
 	s.t.Helper()
 	require.False(s.t, s.reconcile("east").Balanced)
-	s.run("east", new(any), "reconcile", "repair", "--reason", "Kafka was lost", "--rate", "1000", "--confirm", fmt.Sprint(events))
+	s.confirm("east", events, "reconcile", "repair", "--reason", "Kafka was lost", "--rate", "1000")
 	metadata, err := kadm.NewClient(testkit.ClientOn(s.t, s.brokers)).BrokerMetadata(s.t.Context())
 	require.NoError(s.t, err)
 	before := testkit.Scan[string](s.t, s.db["east"], "select cluster_id from millrace.outbox_kafka")

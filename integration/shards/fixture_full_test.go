@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -120,6 +122,15 @@ func (s *system) run(name string, document any, args ...string) {
 	}, patience, 50*tick)
 	require.Contains(s.t, []int{0, foundTrouble}, code, "%v: %s", args, &stderr)
 	require.NoError(s.t, json.Unmarshal(stdout.Bytes(), document))
+}
+
+// confirm runs a command with the --confirm of its dry run, which must have found so many events.
+func (s *system) confirm(name string, events int, args ...string) {
+	s.t.Helper()
+	var preview struct{ Confirm string }
+	s.run(name, &preview, append(slices.Clone(args), "--dry-run")...)
+	require.Regexp(s.t, "^"+strconv.Itoa(events)+":", preview.Confirm)
+	s.run(name, new(any), append(slices.Clone(args), "--confirm", preview.Confirm)...)
 }
 
 type report struct {

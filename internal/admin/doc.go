@@ -1,3 +1,4 @@
 // Package admin has the tests of the small packages below it, which share one test program.
-// Those packages do what only an operator does. No service imports them, and the layer test checks that.
+// Those packages have the statements and searches behind the public package admin, the command and the console.
+// No service imports them, and the layer test checks that.
 package admin

@@ -31,13 +31,13 @@ var ErrNotIntended = errors.New("the hook has not written the event of this aggr
 var ErrRepairLost = kind.Conflict.New("another process has taken the repair over")
 
 // ErrRefused means that an event cannot be sent again. The repair ended at that event.
-var ErrRefused = errors.New("the event cannot be sent again")
+var ErrRefused = kind.Partly.New("the event cannot be sent again")
 
-// ErrStopped means that an operator has stopped a repair or a refill, through package job. The same call continues it.
+// ErrStopped means that an operator has stopped a repair or a refill. The same call continues it.
 var ErrStopped = kind.Partly.New("stopped")
 
 // ErrCancelled means that an operator has cancelled a repair or a refill. A refill has first finished each key that it had begun.
 var ErrCancelled = kind.Partly.New("cancelled")
 
-// ErrNotPast means that ledger.RefillRequest.Until is in the future, by the clock of the consumer's database.
+// ErrNotPast means that admin.RefillRequest.Until is in the future, by the clock of the consumer's database.
 var ErrNotPast = kind.Invalid.New("the period must end in the past, or a second run would repeat its events once more")

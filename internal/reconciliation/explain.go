@@ -40,11 +40,11 @@ type ExplainRequest struct {
 	Subject string
 	// Topic selects the findings about one topic.
 	Topic string
-	// Expect is the number of findings you expect. If it differs, ExplainAll explains none and returns inbox.ErrUnexpectedCount. Nil
+	// Expect is the number of findings you expect. If it differs, ExplainAll explains none and returns admin.ErrChanged. Nil
 	// accepts any number.
 	Expect *int64
 	// ExpectRunID is the run whose findings you have seen. If another run is the newest that is done, ExplainAll explains none and returns
-	// inbox.ErrUnexpectedCount. The default accepts any run.
+	// admin.ErrChanged. The default accepts any run.
 	ExpectRunID string
 	// DryRun only counts.
 	DryRun bool
@@ -77,6 +77,22 @@ func (s Store) ExplainAll(ctx context.Context, request ExplainRequest) (int64, e
 		return s.explain(ctx, request, &request.Subject)
 	}
 	return s.explain(ctx, request, nil)
+}
+
+// newestRunSQL returns the id of the run whose findings are current, or "".
+const newestRunSQL = `select coalesce((select id::text from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1), '')`
+
+// Preview returns the request that explains exactly the findings that match now. Only a further run adds findings, so the run and
+// their count identify them.
+func (s Store) Preview(ctx context.Context, request ExplainRequest) (ExplainRequest, error) {
+	counting := request
+	counting.DryRun = true
+	if err := postgres.QueryRow(ctx, s.db, s.query(newestRunSQL)).Scan(&request.ExpectRunID); err != nil {
+		return request, fmt.Errorf("ledger: explain: %w", err)
+	}
+	n, err := s.ExplainAll(ctx, counting)
+	request.Expect = &n
+	return request, err
 }
 
 // explain explains the open findings of a request, or the one with that subject.

@@ -18,7 +18,16 @@ import (
 
 // A reconciliation shares these with a refill and a repair.
 
+// The defaults of ledger.Config.
 const (
+	DefaultPeerTimeout = 10 * time.Second
+	DefaultLease       = time.Minute
+	DefaultReadTimeout = time.Minute
+	DefaultPageSize    = 4000
+)
+
+const (
+	// IdleLimit is how long a transaction may wait for its process.
 	IdleLimit = time.Minute
 
 	// PagePlanning reads a page in index order, and looks its rows up one by one. Those look-ups still use nested loops. Joins between
@@ -35,6 +44,7 @@ const (
 // UntimedTx lifts the role's time limits, because a statement that exceeds them would stop every run at the same place.
 var UntimedTx = postgres.Tx{Idle: IdleLimit, Statement: postgres.NoLimit, Durable: true, Planning: postgres.Uncompiled}
 
+// RequirePrimary returns ErrStandby on a standby.
 func RequirePrimary(ctx context.Context, db postgres.Executor) error {
 	var standby bool
 	if err := postgres.QueryRow(ctx, db, standbySQL).Scan(&standby); err != nil {
@@ -46,6 +56,7 @@ func RequirePrimary(ctx context.Context, db postgres.Executor) error {
 	return nil
 }
 
+// Document decodes the JSON in the only column of a row.
 func Document(row interface{ Scan(...any) error }, into any) error {
 	var text string
 	if err := row.Scan(&text); err != nil {

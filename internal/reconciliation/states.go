@@ -16,7 +16,7 @@ const (
 	StateSuperseded     = "superseded"
 	StateDone           = "done"
 	StateAwaiting       = "awaiting"    // no inbox row yet
-	StateExpired        = "expired"     // no inbox row, and the topic deleted the record: use Ledger.Refill
+	StateExpired        = "expired"     // no inbox row, and the topic deleted the record: use admin.Client.Refill
 	StateNoConsumer     = "no_consumer" // nobody reads the topic, and the record has not expired
 	StateParked         = "parked"
 	StateBlocked        = "blocked"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
@@ -93,4 +94,23 @@ func findRun(ctx context.Context, db *sql.DB, schema, runID string) (id string, 
 		err = fmt.Errorf("run %q: %w", runID, reconciliation.ErrNotFound)
 	}
 	return id, err
+}
+
+// Explain explains the findings of a request if confirm names them. With request.DryRun, it only counts. It also returns the value that
+// confirms them.
+func Explain(ctx context.Context, store reconciliation.Store, request reconciliation.ExplainRequest, confirm string) (n int64, current string, err error) {
+	if request.DryRun || confirm != confirmation.Any {
+		if request, err = store.Preview(ctx, request); err != nil {
+			return 0, "", err
+		}
+		current = confirmation.Counted(*request.Expect, request.ExpectRunID, request.Kind, request.Subject, request.Topic)
+		if request.DryRun {
+			return *request.Expect, current, nil
+		}
+		if err := confirmation.Check(confirm, current); err != nil {
+			return 0, "", err
+		}
+	}
+	n, err = store.ExplainAll(ctx, request)
+	return n, current, err
 }

@@ -1,6 +1,6 @@
 // Package inboxops is what an operator does with the inbox: list, replay, correct, discard, refill and pause.
 //
-// The command, the console, the ledger and the views call it. The public package inbox shows users a part of it. It builds on the
+// It has the statements and their transactions. Package admin makes previews and changes of them. It builds on the
 // engine, internal/inbox, whose package comment defines the terms. The engine does not know this package.
 //
 //	store, err := inboxops.NewStore(db, inboxops.Config{})

@@ -41,7 +41,7 @@ var (
 	ErrReplayHeld = kind.Conflict.New("another process drives the replay")
 	// ErrReplayStopped means that a replay was stopped, by an operator or because too many of its events failed.
 	// Store.ResumeReplay continues it.
-	ErrReplayStopped = errors.New("the replay has stopped")
+	ErrReplayStopped = kind.Partly.New("the replay has stopped")
 )
 
 // Replayer drives replays: it releases their events to the consumers' Subscribers and records each result. A lease in the database

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -163,6 +164,7 @@ type result struct {
 	Pending, Importable, Changed int
 	DeadLetters                  int `json:"dead_letters"`
 	LockedMS                     int `json:"locked_ms"`
+	Confirm                      string
 	Notes, Problems              []string
 	Skipped                      []struct{ Table, Reason string }
 
@@ -185,6 +187,15 @@ func (s *shop) run(code int, args ...string) result {
 	r := s.try(args...)
 	require.Equal(s.t, code, r.code, "%v: %s", args, r.text)
 	return r
+}
+
+// confirmed returns the arguments with the --confirm of their dry run, which must have found so many pending rows.
+func (s *shop) confirmed(pending string, args ...string) []string {
+	s.t.Helper()
+	value := s.run(0, append(slices.Clone(args), "--dry-run")...).Confirm
+	count, _, _ := strings.Cut(value, ":")
+	require.Equal(s.t, pending, count)
+	return append(slices.Clone(args), "--confirm", value)
 }
 
 func (s *shop) importing(more ...string) []string {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -77,11 +79,23 @@ func (j *job) partitioner(ctx context.Context, topic string, format kafka.TopicF
 
 // proceed reports whether the change may follow its examination.
 func (j *job) proceed() (bool, error) {
-	if len(j.report.Problems) > 0 || j.confirmation.DryRun {
+	if len(j.report.Problems) > 0 {
 		return false, nil
 	}
-	err := j.confirmation.Compare("pending rows", func() (int64, error) { return j.report.Pending, nil })
-	return err == nil, err
+	err := j.confirm(j.report)
+	return err == nil && !j.confirmation.DryRun, err
+}
+
+// confirm compares --confirm with an examination, or offers its value in a dry run. The value names the consumer or the tables, with the
+// number of pending rows in each.
+func (j *job) confirm(examined *report) error {
+	facts := []string{j.consumer}
+	for _, t := range examined.Tables {
+		facts = append(facts, t.Table, strconv.FormatInt(t.Pending, 10))
+	}
+	current := confirmation.Counted(examined.Pending, facts...)
+	j.report.Offer = j.confirmation.Offer(current)
+	return j.confirmation.Compare(func() (string, error) { return current, nil })
 }
 
 func (j *job) audit(ctx context.Context, on postgres.Executor, action, subject string, detail map[string]any) error {
@@ -108,6 +122,7 @@ type report struct {
 	Problems    []string       `json:"problems"`
 	Notes       []string       `json:"notes"`
 	Skipped     []skippedTable `json:"skipped"`
+	command.Offer
 
 	unfinished string // what remains to do after some tables were changed
 }
@@ -189,7 +204,7 @@ func (r *report) print(a *command.App) error {
 		for _, s := range r.Topics {
 			t.AppendRow(table.Row{s.Topic, s.Partitions, s.Marshaler, s.Key, strings.Join(s.Partitioners, " or ")})
 		}
-	})
+	}, r.Hint)
 	if err != nil {
 		return err
 	}

@@ -104,12 +104,15 @@ func (j *job) changeEach(ctx context.Context, tables []source, change step) erro
 	if err != nil {
 		return err
 	}
-	if j.confirmation.DryRun || len(tried.Problems) > 0 || len(j.report.Problems) > 0 {
+	passed := len(tried.Problems) == 0 && len(j.report.Problems) == 0
+	if passed {
+		if err := j.confirm(tried); err != nil {
+			return err
+		}
+	}
+	if j.confirmation.DryRun || !passed {
 		j.report.add(tried)
 		return nil
-	}
-	if err := j.confirmation.Compare("pending rows", func() (int64, error) { return tried.Pending, nil }); err != nil {
-		return err
 	}
 	for done, s := range tables {
 		one := j.forTable(s, command.Confirmation{Yes: true})

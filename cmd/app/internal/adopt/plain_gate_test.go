@@ -40,7 +40,7 @@ func TestPlainTablesMoveWithThePlannedCommandAndReturn(t *testing.T) {
 
 	s.run(0, "adopt", "import", "--table", "watermill_relayed", "--yes")
 	require.Zero(t, s.run(0, plainTables("import", "--only", "Orders.v1,offsets_due,relayed", "--yes")...).Changed)
-	require.Contains(t, s.run(0, plainTables("rollback", "--confirm", "4")...).text, "watermill_relayed is skipped")
+	require.Contains(t, s.run(0, s.confirmed("4", plainTables("rollback")...)...).text, "watermill_relayed is skipped")
 	require.Equal(testkit.Promise(t), "handled a b c", s.rowsOf("Orders.v1"))
 	require.Equal(testkit.Promise(t), "requeued", s.rowsOf("offsets_due"))
 	require.Equal(t, "stays", s.rowsOf("unread"))
@@ -108,7 +108,7 @@ func TestPlainTablesAreAllCheckedBeforeOneChanges(t *testing.T) {
 	require.Empty(t, s.adoptedTables())
 
 	s.exec("delete from watermill_offsets_b where consumer_group = 'ahead'")
-	s.run(0, plainTables("import", "--only", "a,b", "--confirm", "2")...)
+	s.run(0, s.confirmed("2", plainTables("import", "--only", "a,b")...)...)
 	s.run(0, "outbox", "pause", "--topic", "b", "--reason", "test")
 	require.Contains(t, s.run(3, plainTables("rollback", "--yes")...).text, "are paused")
 	s.run(0, "outbox", "resume", "--topic", "b", "--reason", "test")

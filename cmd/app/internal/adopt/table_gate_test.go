@@ -159,10 +159,10 @@ func TestPlainAndDelayedMessagesOfATableWithAnyName(t *testing.T) {
 	s.exec(`create schema "my app"; create table ` + name + " (like " + table + " including all)")
 	s.exec("insert into " + name + ` (uuid, payload, metadata) values ('a', '{"it''s":  7}', null),
 		('later', '{}', '{"_watermill_delayed_until": "2999-01-01T00:00:00Z"}')`)
-	importing := []string{"adopt", "import", "--table", name, "--plain-topic", s.topic, "--key", `payload:it's, fixed:\ü`, "--confirm"}
-	s.run(6, append(importing, "1")...)
-	s.run(0, append(importing, "2")...)
-	s.run(0, append(importing, "0")...)
+	importing := []string{"adopt", "import", "--table", name, "--plain-topic", s.topic, "--key", `payload:it's, fixed:\ü`}
+	s.run(6, append(importing, "--confirm", "1")...)
+	s.run(0, s.confirmed("2", importing...)...)
+	s.run(0, s.confirmed("0", importing...)...)
 	require.Equal(t, `7 \ü`, s.value("string_agg(partition_key, ' ' order by position) from millrace.outbox"))
 	s.run(6, "adopt", "import", "--table", name, "--key", "other", "--yes")
 

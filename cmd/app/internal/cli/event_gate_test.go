@@ -88,5 +88,5 @@ func TestACustomersEventsAreFoundInTheOutbox(t *testing.T) {
 	require.Contains(t, do(0, "event", "search", "--id", id, "--tenant", "acme").stdout, "events: 1")
 	require.Contains(t, do(0, "event", "search", "--id", id, "--tenant", "other").stdout, "events: 0")
 	require.Contains(t, do(0, "event", "search", "--tenant", "absent", "--scan", "1").stdout, "has read all events since")
-	do(0, "outbox", "discard", "--tenant", "acme", "--reason", "r", "--confirm", "1")
+	do(0, "outbox", "discard", "--tenant", "acme", "--reason", "r", "--confirm", "1:DIGEST")
 }

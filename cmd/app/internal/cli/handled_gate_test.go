@@ -44,7 +44,7 @@ func TestAnOperatorCountsRefillsAndTracesHandledEvents(t *testing.T) {
 	require.Contains(t, do(5, append(period, "--event", "kept", "--event", "mistyped", "--yes")...).stderr, `["mistyped"]`)
 	require.Regexp(t, `(?s)outside the period: \["deleted"\].*Nothing to add`, do(0, append(period, "--event", "deleted", "--yes")...).stderr)
 	do(6, append(period, "--confirm", "2")...)
-	do(0, append(period, "--confirm", "1")...)
+	do(0, append(period, "--confirm", "1:DIGEST")...)
 	require.Contains(t, do(0, append(period, "--yes")...).stderr, "Nothing to add")
 	require.Regexp(t, `(?s)2020-01-03.* done +billing.* refilled +billing.*to be handled again.* parked `, do(0, "event", "trace", "kept").stdout)
 	require.NotContains(t, do(0, "dlq", "show", "kept", "--json").stdout, "millrace_handled_again")

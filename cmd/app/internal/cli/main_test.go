@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,7 +67,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			return nil
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "fields": fields},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"exits": exits, "fields": fields, "offered": offered},
 	})
 }
 
@@ -105,6 +106,15 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if strconv.Itoa(code) != args[0] {
 		ts.Fatalf("exit code %d, want %s", code, args[0])
 	}
+}
+
+// offered sets $CONFIRM to the value that the last command has printed for --confirm.
+func offered(ts *testscript.TestScript, _ bool, _ []string) {
+	value := regexp.MustCompile(`--confirm (\S+)`).FindStringSubmatch(ts.ReadFile("stdout"))
+	if value == nil {
+		ts.Fatalf("stdout has no --confirm")
+	}
+	ts.Setenv("CONFIRM", value[1])
 }
 
 // fields sees that stdout is one JSON document with exactly these fields: fields a b.c
@@ -159,11 +169,17 @@ func (r result) names(t *testing.T) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// command is the command, ready to run in a process of its own.
+// command is the command, ready to run in a process of its own. In "--confirm 3:DIGEST", it puts the digest of a current dry run.
 func command(t *testing.T, name string, environment []string, args ...string) *exec.Cmd {
 	t.Helper()
 	executable, err := exec.LookPath(name)
 	require.NoError(t, err)
+	if at := slices.Index(args, "--confirm") + 1; at > 0 && strings.HasSuffix(args[at], ":DIGEST") {
+		var preview struct{ Confirm string }
+		run(t, command(t, name, environment, slices.Concat(args[:at-1], []string{"--dry-run"}, args[at+1:], []string{"--json"})...)).document(t, &preview)
+		_, digest, _ := strings.Cut(preview.Confirm, ":")
+		args = slices.Replace(slices.Clone(args), at, at+1, strings.Replace(args[at], "DIGEST", digest, 1))
+	}
 	cmd := exec.CommandContext(t.Context(), executable, args...)
 	cmd.Args[0] = name
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool {

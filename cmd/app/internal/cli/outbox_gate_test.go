@@ -82,7 +82,7 @@ func TestAnOperatorListsAndCancelsTimers(t *testing.T) {
 	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.outbox_timer"))
 
 	do(0, "timers", "cancel", "3", "--actor", "ann", "--reason", "why")
-	do(0, "timers", "cancel", "--topic", "mails", "--confirm", "1", "--actor", "bob")
+	do(0, "timers", "cancel", "--topic", "mails", "--confirm", "1:DIGEST", "--actor", "bob")
 	require.Equal(t, "[{b overdue} {a waiting}]", listed("list"))
 	require.Equal(t, "ann why c, bob no reason given a", testkit.Scan[string](t, db,
 		"select string_agg(concat_ws(' ', actor, reason, detail ->> 'key'), ', ' order by id) from millrace.audit where action = 'timer.cancel'"))
@@ -216,9 +216,9 @@ func TestOutboxChangesAreAskedForAndAudited(t *testing.T) {
 	require.Equal(t, report{Count: 2}, changed(do(0, "outbox", "discard", "--state", "blocked", "--dry-run", "--json")))
 	require.Contains(t, do(6, "outbox", "discard", "--state", "blocked", "--confirm", "3").stderr, "2 would change, not 3")
 	require.Equal(t, "blocked", parkedState(t, db, "second"))
-	require.Equal(t, report{Count: 1, Skipped: 2}, changed(do(0, "outbox", "skip", "--topic", "orders", "--confirm", "1", "--json")))
+	require.Equal(t, report{Count: 1, Skipped: 2}, changed(do(0, "outbox", "skip", "--topic", "orders", "--confirm", "1:DIGEST", "--json")))
 	require.Equal(t, "quarantined", parkedState(t, db, "head"))
-	do(0, "outbox", "discard", "--state", "blocked", "--confirm", "2", "--reason", "r")
+	do(0, "outbox", "discard", "--state", "blocked", "--confirm", "2:DIGEST", "--reason", "r")
 	require.Equal(t, "discarded", parkedState(t, db, "third"))
 	do(6, "outbox", "discard", "third")
 	do(2, "outbox", "assign", "third")

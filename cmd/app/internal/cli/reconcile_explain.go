@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 )
@@ -20,6 +21,7 @@ type explainReport struct {
 	Topic    string `json:"topic,omitempty"`
 	Findings int64  `json:"findings"`
 	DryRun   bool   `json:"dry_run"`
+	command.Offer
 }
 
 func newReconcileExplain(a *app) *cobra.Command {
@@ -32,13 +34,13 @@ func newReconcileExplain(a *app) *cobra.Command {
 		Short: "Accept findings, in this run and in later runs",
 		Long: `Accepts findings that are intended or beyond repair. They no longer count as open, so retention may delete their events.
 
-Name one finding by its kind and subject. Or select all open findings of a kind, of a topic, or of both: count them with
---dry-run, then add --confirm N, or use --yes. A finding that appears later is not covered.
+Name one finding by its kind and subject. Or select all open findings of a kind, of a topic, or of both: see them with
+--dry-run, then add its --confirm, or use --yes. A finding that appears later is not covered.
 
   millrace reconcile explain missing_in_topic order-17-v3 --reason "the order was a test"
-  millrace reconcile explain extra_in_topic --topic orders --confirm 1000 --reason "written by the old shop"
+  millrace reconcile explain extra_in_topic --topic orders --dry-run
 
-Exit codes: 5 no such finding, 6 the count differs.`,
+Exit codes: 5 no such finding, 6 the selection differs.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 2 {
 				return command.ExactArgs(2)(cmd, args)
@@ -60,9 +62,6 @@ Exit codes: 5 no such finding, 6 the count differs.`,
 			if err := f.Check(cmd, len(args) == 2, "explains all open findings that match"); err != nil {
 				return err
 			}
-			if f.Confirmed {
-				request.Expect = &f.Count
-			}
 			request.DryRun = f.DryRun
 			if f.DryRun {
 				return nil
@@ -75,10 +74,12 @@ Exit codes: 5 no such finding, 6 the count differs.`,
 				a.IDsToChange = args[1:] // most subjects are event ids
 			}
 			report := explainReport{Kind: request.Kind, Subject: request.Subject, Topic: request.Topic, DryRun: f.DryRun}
-			if report.Findings, err = l.ExplainAll(ctx, request); err != nil {
+			var confirm string
+			if report.Findings, confirm, err = findings.Explain(ctx, l, request, f.Given()); err != nil {
 				return err
 			}
-			return a.Document(report, report.show)
+			report.Offer = f.Offer(confirm)
+			return a.Document(report, report.show, report.Hint)
 		}),
 	}
 	cmd.Flags().StringVar(&request.Topic, "topic", "", "select the open findings about this topic")
@@ -95,7 +96,4 @@ func (r explainReport) show(t table.Writer) {
 		return
 	}
 	t.AppendRow(table.Row{done, r.Findings, cmp.Or(r.Kind, "every kind"), cmp.Or(r.Topic, "every topic")})
-	if r.DryRun {
-		t.SetCaption("To proceed, replace --dry-run with: --confirm %d", r.Findings)
-	}
 }

@@ -43,7 +43,7 @@ func TestAnOperatorSeesRefillsAndDismissesSkippedEvents(t *testing.T) {
 	do(2, dismiss...)
 	do(0, append(dismiss, "--dry-run")...)
 	do(6, append(dismiss, "--confirm", "2")...)
-	do(0, append(dismiss, "--confirm", "1")...)
+	do(0, append(dismiss, "--confirm", "1:DIGEST")...)
 	do(5, append(dismiss, "--yes")...)
 	require.Equal(t, []string{"other"}, testkit.Column[string](t, db, "select event_id from millrace.inbox where skip = 'open'"))
 	require.Equal(t, 1, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.dismiss'"))

@@ -42,7 +42,7 @@ func loginFrom(file string) postgres.ReadLogin {
 	}
 }
 
-// Connection converts the Kafka settings. An unusable file is a UsageError. Each connection to a broker reads the files again.
+// Connection converts the Kafka settings. An unusable file is a usage error. Each connection to a broker reads the files again.
 func Connection(c config.Kafka) (kafka.Connection, error) {
 	result, err := loadConnection(c)
 	if err != nil {

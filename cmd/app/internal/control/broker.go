@@ -99,7 +99,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 		}
 		need := command.Need{Postgres: true, Tables: true, Kafka: true, AsSet: true}
 		return c.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) (err error) {
-			wanted.Schema, wanted.DryRun = settings.Schema, change.dryRun
+			wanted.Schema, wanted.DryRun = settings.Schema, change.DryRun
 			if wanted.Kafka, err = command.CheckedConnection(ctx, settings.Kafka); err != nil {
 				return err
 			}

@@ -77,7 +77,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 	cmd.Flags().StringVar(&wanted.Slot, "slot", "", "the connector's slot.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().DurationVar(&wanted.Timeout, "timeout", time.Minute, "how long to wait for open transactions")
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
-		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.dryRun; wanted.To != carriers.Debezium && wanted.To != carriers.Relay {
+		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.DryRun; wanted.To != carriers.Debezium && wanted.To != carriers.Relay {
 			return command.Usage(fmt.Errorf("%q is no carrier: use debezium or relay", args[0]))
 		}
 		c.Resume = `Look at "millrace carrier status", and run the command again.`

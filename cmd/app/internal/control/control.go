@@ -9,9 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/ledger"
 )
 
 // Commands holds what these commands share with the other commands for operators.
@@ -37,6 +39,19 @@ func (c Commands) onDatabase(cmd *cobra.Command, f func(ctx context.Context, db 
 	})
 }
 
+// onAdmin is onDatabase for a command that needs the operator's client.
+func (c Commands) onAdmin(cmd *cobra.Command, f func(ctx context.Context, client *admin.Client, args []string) error) *cobra.Command {
+	return c.withSettings(cmd, func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error {
+		peers := command.OpenPeers(settings) // a cancelled refill may be a peer's
+		defer peers.Close()
+		client, err := command.Admin(db, settings, ledger.Config{Peers: peers.Ledger()}, nil)
+		if err != nil {
+			return err
+		}
+		return f(ctx, client, args)
+	})
+}
+
 // withSettings is onDatabase for a command that needs more settings than the schema.
 func (c Commands) withSettings(cmd *cobra.Command, f func(ctx context.Context, db *sql.DB, settings config.Config, args []string) error) *cobra.Command {
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
@@ -53,13 +68,13 @@ func (c Commands) withSettings(cmd *cobra.Command, f func(ctx context.Context, d
 
 // changeFlags are the flags of a change. The reason is optional, so that nothing stands between an operator and a stop.
 type changeFlags struct {
-	by     *inbox.By
-	dryRun bool
+	by                   *inbox.By
+	command.Confirmation // only --dry-run
 }
 
 func (c Commands) defineChange(cmd *cobra.Command) *changeFlags {
 	f := &changeFlags{by: c.defineAuthor(cmd, noReason)}
-	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check the change, but do not make it")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "check the change, but do not make it")
 	return f
 }
 

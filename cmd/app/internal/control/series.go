@@ -68,7 +68,7 @@ Exit codes: 5 no such overdue series, 6 the series has changed meanwhile.`,
 			return command.Usage(fmt.Errorf("several overdue series have the key %q: choose one with --topic and --type", filter.Key))
 		}
 		caption := "This is a dry run, so nothing was changed."
-		if !change.dryRun {
+		if !change.DryRun {
 			if forgotten, err := found.Series[0].Forget(ctx, db, schema, *change.by); err != nil {
 				return err
 			} else if !forgotten {
@@ -76,7 +76,7 @@ Exit codes: 5 no such overdue series, 6 the series has changed meanwhile.`,
 			}
 			caption = "The series is forgotten."
 		}
-		return c.Document(forgetReport{found.Series[0], change.dryRun}, func(t table.Writer) {
+		return c.Document(forgetReport{found.Series[0], change.DryRun}, func(t table.Writer) {
 			found.show(t)
 			t.SetCaption("%s", caption)
 		})

@@ -1,0 +1,81 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inspection"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+)
+
+// Retry makes a consumer's parked events due, so that it tries them now. A filter selects only parked events, so its State must not
+// be dead or blocked. Blocked events follow the parked event of their key. For dead letters, use Replay.
+//
+// The try is an ordinary round. It keeps the idempotency key, and waits for a pause, a rate limit or a circuit breaker.
+func (c *Client) Retry(events admintype.Selection) Change[[]admintype.InboxChange] {
+	if state := events.Filter.State; state == "" || state == admintype.StateWaiting {
+		events.Filter.State = inbox.StateParked
+	}
+	change := c.inInbox(events, c.store.Retry)
+	countErrors := change.explain
+	change.explain = func(ctx context.Context, p *Preview[[]admintype.InboxChange]) error {
+		p.Warnings = inspection.RetryWarnings(ctx, c.db, c.config.Schema, p.Report)
+		return countErrors(ctx, p)
+	}
+	return change
+}
+
+// Discard closes a consumer's dead, parked or blocked events, so that they never take effect. You cannot undo this. Their rows stay,
+// so a later delivery is a duplicate. Events that they blocked continue. To give up a whole key, select admintype.StateWaiting.
+//
+// Apply waits up to 10 s while one of the events is in a call of handlers.Call. It uses one transaction, except with Any and
+// StateWaiting: the blocked events are then discarded first, and stay discarded after an error.
+func (c *Client) Discard(events admintype.Selection) Change[[]admintype.InboxChange] {
+	return c.inInbox(events, c.store.Discard)
+}
+
+// Assign records who repairs a consumer's dead, parked or blocked events. An empty owner removes the assignment.
+func (c *Client) Assign(events admintype.Selection, owner string) Change[[]admintype.InboxChange] {
+	return c.inInbox(events, func(ctx context.Context, op inboxops.Operation, by inboxops.By) ([]admintype.InboxChange, error) {
+		return c.store.Assign(ctx, owner, op, by)
+	})
+}
+
+func (c *Client) inInbox(
+	events admintype.Selection, do func(context.Context, inboxops.Operation, inboxops.By) ([]admintype.InboxChange, error),
+) Change[[]admintype.InboxChange] {
+	change := listed[admintype.InboxChange]{
+		name: func(e admintype.InboxChange) (inbox.Ref, error) { return e.Ref, e.Err },
+		do: func(ctx context.Context, only []inbox.Ref, by inbox.By, dryRun bool) ([]admintype.InboxChange, error) {
+			op := inboxops.Operation{Selection: events, Expect: exactly(only), DryRun: dryRun}
+			if only != nil {
+				op.Selection = admintype.Selection{Events: only}
+			}
+			return do(ctx, op, by)
+		},
+	}.change(events.Validate())
+	change.explain = func(ctx context.Context, p *Preview[[]admintype.InboxChange]) (err error) {
+		p.Errors, err = c.store.Errors(ctx, events)
+		return err
+	}
+	return change
+}
+
+// PauseConsumer makes all processes of a consumer wait until ResumeConsumer, also across restarts. They notice within 3 s, and finish
+// the deliveries that have begun. Parked events and earlier replays wait too. A replay that you begin or continue during the pause
+// does run, so you can try a fix on the dead letters first.
+//
+// The broker's retention continues, so resume before it deletes the waiting events. If the consumer is paused already, the error has
+// the kind Conflict.
+func (c *Client) PauseConsumer(name string) Change[struct{}] { return pausing(name, c.store.Pause) }
+
+// ResumeConsumer ends a pause. The waiting events are handled in order. Without a pause, the error has the kind NotFound.
+func (c *Client) ResumeConsumer(name string) Change[struct{}] { return pausing(name, c.store.Resume) }
+
+func pausing(consumer string, do func(context.Context, string, inboxops.By, bool) error) Change[struct{}] {
+	return ofOne(roster.ValidateConsumer(consumer), func(ctx context.Context, by inbox.By, dryRun bool) (struct{}, error) {
+		return struct{}{}, do(ctx, consumer, by, dryRun)
+	}, consumer)
+}
