@@ -9,7 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -23,8 +23,8 @@ type Client struct {
 	db       *sql.DB
 	config   Config
 	logger   watermill.LoggerAdapter
-	store    *inboxops.Store
-	replayer *inboxops.Replayer
+	store    *inboxstore.Store
+	replayer *inboxstore.Replayer
 }
 
 // New returns a Client that uses db and never closes it. New itself does not contact the database. A nil logger logs nothing.
@@ -41,7 +41,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Client, er
 		logger = watermill.NopLogger{}
 	}
 	c := &Client{db: db, config: config, logger: logger}
-	if c.store, err = inboxops.NewStore(db, inboxops.Config{Schema: config.Schema}); err != nil {
+	if c.store, err = inboxstore.NewStore(db, inboxstore.Config{Schema: config.Schema}); err != nil {
 		return nil, fmt.Errorf("admin: %w", err)
 	}
 	if c.replayer, err = c.newReplayer(); err != nil {

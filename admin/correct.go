@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/inspection"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -36,7 +36,7 @@ type Correction struct {
 
 // Validate returns an error that names every invalid field.
 func (c Correction) Validate() error {
-	err := inboxops.Correction{Ref: c.Event, Payload: c.Payload, NewID: c.NewID, Topic: c.Topic, Validator: c.Validator}.Validate()
+	err := inboxstore.Correction{Ref: c.Event, Payload: c.Payload, NewID: c.NewID, Topic: c.Topic, Validator: c.Validator}.Validate()
 	if c.Version < NextVersion {
 		err = errors.Join(err, fmt.Errorf("Version %d must be positive, or NextVersion", c.Version))
 	}
@@ -58,7 +58,7 @@ func (c *Client) Correct(correction Correction) Change[admintype.Corrected] {
 		if err != nil {
 			return admintype.Corrected{}, err
 		}
-		corrected, err := c.store.Correct(ctx, inboxops.Correction{
+		corrected, err := c.store.Correct(ctx, inboxstore.Correction{
 			Ref: correction.Event, Payload: correction.Payload, NewID: correction.NewID, Topic: correction.Topic,
 			Version: c.versioner(correction.Version), DryRun: dryRun,
 		}, publisher, by)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -19,13 +19,13 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	testkit.Exec(t, owner, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, headers)
 		select 'billing', n, 'dead', 'orders', '', '{}' from generate_series(1, 5) n`)
 	ctx, db, by := t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), inbox.By{Actor: "ann", Reason: "why"}
-	store, err := inboxops.NewStore(db, inboxops.Config{})
+	store, err := inboxstore.NewStore(db, inboxstore.Config{})
 	require.NoError(t, err)
-	replayer, err := inboxops.NewReplayer(db, inboxops.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour}, nil)
+	replayer, err := inboxstore.NewReplayer(db, inboxstore.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour}, nil)
 	require.NoError(t, err)
 	control, err := admin.New(db, admin.Config{}, nil)
 	require.NoError(t, err)
-	replay, err := store.BeginReplay(ctx, inboxops.ReplayRequest{PerSecond: 1e6}, by)
+	replay, err := store.BeginReplay(ctx, inboxstore.ReplayRequest{PerSecond: 1e6}, by)
 	require.NoError(t, err)
 	const dead = "select count(*) from millrace.inbox where state = 'dead'"
 	ended := make(chan error, 1)
@@ -44,7 +44,7 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	j, err := control.StopJob(replay.ID).Apply(ctx, preview.Confirm, by)
 	require.NoError(t, err)
 	require.Equal(t, []any{"stopped", "billing", int64(2), int64(5)}, []any{j.State, j.Subject, j.Done, j.Total})
-	require.ErrorIs(t, testkit.Receive(t, ended), inboxops.ErrReplayStopped)
+	require.ErrorIs(t, testkit.Receive(t, ended), inboxstore.ErrReplayStopped)
 	testkit.Exec(t, owner, "update millrace.inbox set state = 'done', due_at = null where state = 'parked'")
 	replay, err = store.ReplayJob(ctx, replay.ID)
 	require.NoError(t, err)
@@ -52,18 +52,18 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 
 	require.NoError(t, store.ResumeReplay(ctx, replay.ID, nil, by))
 	require.NoError(t, store.Pause(ctx, "another", by, false))
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxops.ErrNotStopped, "it does not wait for that pause")
+	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxstore.ErrNotStopped, "it does not wait for that pause")
 	require.NoError(t, store.Pause(ctx, "billing", by, false))
 	driveUntil("select count(*) from millrace.replay_event where result = 'done'", 2)
 	j, err = control.CancelJob(replay.ID).Apply(ctx, admin.Any, by)
 	require.NoError(t, err)
 	require.NoError(t, testkit.Receive(t, ended))
 	require.Equal(t, 3, testkit.Scan[int](t, owner, dead), "a later pause holds the replay")
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxops.ErrNotStopped)
+	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxstore.ErrNotStopped)
 	_, err = control.CancelJob(replay.ID).Apply(ctx, admin.Any, by)
 	require.Equal(t, admin.Conflict, admin.KindOf(err))
 
-	next, err := store.BeginReplay(ctx, inboxops.ReplayRequest{}, by)
+	next, err := store.BeginReplay(ctx, inboxstore.ReplayRequest{}, by)
 	require.NoError(t, err)
 	jobs, err := control.Jobs(ctx, 10)
 	require.NoError(t, err)

@@ -7,7 +7,7 @@ import (
 	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/inspection"
-	"github.com/millrace-go/millrace/internal/admin/outboxops"
+	"github.com/millrace-go/millrace/internal/admin/outboxstore"
 	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
@@ -35,12 +35,12 @@ func (c *Client) Parked(ctx context.Context, filter admintype.ParkedFilter) ([]a
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("admin: %w", kind.Invalid.Mark(err))
 	}
-	return outboxops.NewReader(c.db, c.config.Schema).List(ctx, filter)
+	return outboxstore.NewReader(c.db, c.config.Schema).List(ctx, filter)
 }
 
 // Written returns an event of the outbox in any state, with its payload. For an unknown id, the error has the kind NotFound.
 func (c *Client) Written(ctx context.Context, eventID string) (admintype.EventDetail, error) {
-	return outboxops.NewReader(c.db, c.config.Schema).Show(ctx, eventID, true)
+	return outboxstore.NewReader(c.db, c.config.Schema).Show(ctx, eventID, true)
 }
 
 // Trace returns what this database has recorded of an event, the oldest step first: when it was written and sent, and what each

@@ -13,7 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/admin/internal/refill"
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -41,7 +41,7 @@ var refillEndsSQL string
 type refillRun struct {
 	*refillPlan
 	stored storedRefill
-	store  *inboxops.Store
+	store  *inboxstore.Store
 	ends   []partitionEnd
 	uptake uptake
 	room   int            // events that may be added before the waiting ones are counted again
@@ -59,7 +59,7 @@ type partitionEnd struct {
 }
 
 func newRefillRun(ctx context.Context, p *refillPlan) (*refillRun, error) {
-	store, err := inboxops.NewStore(p.inbox.DB, inboxops.Config{Schema: p.inbox.Schema})
+	store, err := inboxstore.NewStore(p.inbox.DB, inboxstore.Config{Schema: p.inbox.Schema})
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/inspection"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -59,7 +59,7 @@ type ReplayReport struct {
 // Apply only stores the list of events as a job, in the order of their failures. Call DriveReplay to work through it, or leave it to
 // a process with RunReplays. If nothing is selected, the error has the kind NotFound.
 func (c *Client) Replay(request ReplayRequest) Change[ReplayReport] {
-	r := replay{c, request.WithoutJob, request.MaxChecked, inboxops.ReplayRequest{
+	r := replay{c, request.WithoutJob, request.MaxChecked, inboxstore.ReplayRequest{
 		Selection: request.Selection, DedupWindow: c.config.DedupWindow, MaxReplays: c.config.MaxReplays, Override: request.Override,
 		PerSecond: request.PerSecond, MaxErrorRatio: request.MaxErrorRatio, MinResults: request.MinResults,
 	}}
@@ -75,7 +75,7 @@ type replay struct {
 	*Client
 	withoutJob bool
 	maxChecked int64
-	request    inboxops.ReplayRequest
+	request    inboxstore.ReplayRequest
 }
 
 func (r replay) preview(ctx context.Context) (Preview[ReplayReport], error) {
@@ -143,9 +143,9 @@ func (r replay) release(ctx context.Context, refused []admintype.ReplayEvent, by
 	if len(refused) > 0 {
 		why := kind.Conflict.New("it is " + refused[0].Detail + ": to replay it anyway, set Override")
 		switch refused[0].Detail {
-		case inboxops.RefusedUnknown:
+		case inboxstore.RefusedUnknown:
 			why = inbox.ErrNotFound
-		case inboxops.RefusedNotDead:
+		case inboxstore.RefusedNotDead:
 			why = inbox.ErrNotDead
 		}
 		return fmt.Errorf("admin: replay event %s of %s: %w", event.EventID, event.Consumer, why)
@@ -159,7 +159,7 @@ func (r replay) release(ctx context.Context, refused []admintype.ReplayEvent, by
 // ContinueReplay continues a replay that has stopped, or that waits for a consumer's pause. The count of failures starts again at
 // zero. A maxErrorRatio above 0 replaces the replay's own. If the replay needs no continuing, the error has the kind Conflict.
 func (c *Client) ContinueReplay(id string, maxErrorRatio float64) Change[admintype.ReplayJob] {
-	return ofOne(inboxops.ReplayRequest{MaxErrorRatio: maxErrorRatio}.Validate(), func(ctx context.Context, by inbox.By, dryRun bool) (admintype.ReplayJob, error) {
+	return ofOne(inboxstore.ReplayRequest{MaxErrorRatio: maxErrorRatio}.Validate(), func(ctx context.Context, by inbox.By, dryRun bool) (admintype.ReplayJob, error) {
 		var ratio *float64
 		if maxErrorRatio > 0 {
 			ratio = &maxErrorRatio
@@ -168,7 +168,7 @@ func (c *Client) ContinueReplay(id string, maxErrorRatio float64) Change[adminty
 		switch {
 		case err != nil:
 		case job.State == "done":
-			err = fmt.Errorf("admin: continue replay %s: %w: it is done", id, inboxops.ErrNotStopped)
+			err = fmt.Errorf("admin: continue replay %s: %w: it is done", id, inboxstore.ErrNotStopped)
 		case !dryRun:
 			if err = c.store.ResumeReplay(ctx, id, ratio, by); err == nil {
 				job.State, job.StopReason, job.StoppedBy = "running", "", ""
@@ -194,7 +194,7 @@ func (c *Client) FollowReplay(ctx context.Context, id string) (admintype.ReplayJ
 		case err != nil, job.State == "done":
 			return job, err
 		case job.State == "stopped":
-			return job, inboxops.ErrReplayStopped
+			return job, inboxstore.ErrReplayStopped
 		}
 		if err := backoff.Sleep(ctx, followPoll); err != nil {
 			return job, err
@@ -212,8 +212,8 @@ func (c *Client) RunReplays(ctx context.Context) {
 	replayer.Run(ctx)
 }
 
-func (c *Client) newReplayer() (*inboxops.Replayer, error) {
-	return inboxops.NewReplayer(c.db, inboxops.ReplayerConfig{Schema: c.config.Schema, MaxInFlight: c.config.MaxInFlight}, c.logger)
+func (c *Client) newReplayer() (*inboxstore.Replayer, error) {
+	return inboxstore.NewReplayer(c.db, inboxstore.ReplayerConfig{Schema: c.config.Schema, MaxInFlight: c.config.MaxInFlight}, c.logger)
 }
 
 // ReplayJob returns a replay with its counts.

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/forwarder"
-	"github.com/millrace-go/millrace/internal/admin/outboxops"
+	"github.com/millrace-go/millrace/internal/admin/outboxstore"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
@@ -184,9 +184,9 @@ func TestAnExceptionOutlastsAddedPartitionsAndKeepsThePreviousReleaseOff(t *test
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 3)
 	produceKeys(t, topic, kafka.PartitionerLibrdkafka, 1, placedKeys)
 	relayKeys(t, db, topic, confirming(t, db, ""))
-	operator, err := outboxops.NewOperator(db, outboxops.OperatorConfig{Actor: "ann"})
+	operator, err := outboxstore.NewOperator(db, outboxstore.OperatorConfig{Actor: "ann"})
 	require.NoError(t, err)
-	require.ErrorIs(t, operator.ConfirmPartitions(t.Context(), topic, 3, "as 0.14.0 advises", false), outboxops.ErrConfirmed)
+	require.ErrorIs(t, operator.ConfirmPartitions(t.Context(), topic, 3, "as 0.14.0 advises", false), outboxstore.ErrConfirmed)
 
 	testkit.GrowTopic(t, testkit.Kafka(t), topic, 6)
 	writeKeys(t, db, topic)

@@ -4,7 +4,7 @@
 // for a dead letter. If the row exists already, the delivery is a duplicate and the effect does not run.
 //
 // The consumer's core (internal/delivery) and the public package inbox call this package. The public comments list all defaults
-// and errors. An operator's commands are in internal/admin/inboxops, which this package does not import.
+// and errors. An operator's commands are in internal/admin/inboxstore, which this package does not import.
 //
 // # Terms
 //

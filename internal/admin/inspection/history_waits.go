@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/admin/inboxops"
-	"github.com/millrace-go/millrace/internal/admin/outboxops"
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
+	"github.com/millrace-go/millrace/internal/admin/outboxstore"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/format/prose"
@@ -54,7 +54,9 @@ func (r *History) ReadWaits(ctx context.Context, db *sql.DB, schema string) ([]W
 	if err != nil {
 		return nil, err
 	}
-	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(d inboxops.DeadLetter) bool { return d.State != inbox.StateParked && d.State != inbox.StateBlocked })
+	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(d inboxstore.DeadLetter) bool {
+		return d.State != inbox.StateParked && d.State != inbox.StateBlocked
+	})
 	absent := slices.DeleteFunc(slices.Clone(r.Absent), func(a Absence) bool { return a.State != Awaiting })
 	if len(rows)+len(absent) == 0 {
 		return waits, nil
@@ -83,7 +85,7 @@ func (r *History) ReadWaits(ctx context.Context, db *sql.DB, schema string) ([]W
 
 // pausedConsumers returns the end of a sentence for each paused consumer.
 func pausedConsumers(ctx context.Context, db *sql.DB, schema string) (map[string]string, error) {
-	store, err := inboxops.NewStore(db, inboxops.Config{Schema: schema})
+	store, err := inboxstore.NewStore(db, inboxstore.Config{Schema: schema})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +102,7 @@ func (r *History) waitsInOutbox(ctx context.Context, db *sql.DB, schema string) 
 	if e == nil || e.State == "discarded" || e.Receipt != nil {
 		return nil, nil
 	}
-	operator, err := outboxops.NewOperator(db, outboxops.OperatorConfig{Schema: schema})
+	operator, err := outboxstore.NewOperator(db, outboxstore.OperatorConfig{Schema: schema})
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +138,7 @@ func (r *History) waitsInOutbox(ctx context.Context, db *sql.DB, schema string) 
 
 // waitingRow is a parked or blocked event with its row of wait.sql.
 type waitingRow struct {
-	inboxops.DeadLetter
+	inboxstore.DeadLetter
 
 	now            time.Time
 	paused         bool

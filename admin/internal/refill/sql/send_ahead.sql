@@ -1,6 +1,6 @@
 -- Moves the refilled events of a held key to a free key, where they are due. The last one stays and takes over the hold. The held key
 -- is locked. Nothing changes if the hold has ended, or if the other key is in use.
--- $1 consumer, $2 topic, $3 SHA-256 of the held key and $4 of the other, $5 the last place, which internal/admin/inboxops/sql/refill.sql makes a sequence.
+-- $1 consumer, $2 topic, $3 SHA-256 of the held key and $4 of the other, $5 the last place, which internal/admin/inboxstore/sql/refill.sql makes a sequence.
 -- No rows. Indexes: inbox_key_idx, inbox_key_pkey, inbox_pkey.
 with line as materialized (
   select consumer, event_id, sequence, case when attempts = 0 and claim = 0 and due_at > (select {{schema}}.clock()) then due_at end as held_until

@@ -1,0 +1,215 @@
+package inboxstore
+
+// This file has what an operator's changes share: the transaction, the search for the selected events, and the report on each
+// event. discard_and_assign.go has the operations themselves.
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/external"
+	"github.com/millrace-go/millrace/internal/consumer/failure"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/process/backoff"
+)
+
+// scope says in which states an operation can change an event.
+type scope struct {
+	has     func(state string) bool
+	refusal error // the Change.Err of an event in another state
+}
+
+var (
+	anyOpen    = scope{isOpen, ErrNotOpen}
+	onlyParked = scope{func(state string) bool { return state == inbox.StateParked }, ErrNotParked}
+)
+
+// changed is an event that the statement of an operation has changed.
+type changed struct {
+	Ref
+	state string // before the change
+
+	// Only close.sql returns the event's key, because only closing an event can release it.
+	topic string
+	hash  []byte
+}
+
+// closeColumns returns the destinations for a row of close.sql.
+func (c *changed) closeColumns() []any {
+	return []any{&c.Consumer, &c.EventID, &c.state, &c.topic, &c.hash}
+}
+
+// change finds the events of an operation, changes them with do in one transaction, and reports the result for each. do gets the
+// events as two parallel arrays for its statement, and returns those that it has changed. A dry run does not call do.
+// within names the states that do accepts, so that the report can say why another event was left alone.
+func (s *Store) change(
+	ctx context.Context, op Operation, by By, within scope, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
+) ([]Change, error) {
+	if err := errors.Join(op.Validate(), ValidateBy(by)); err != nil {
+		return nil, err
+	}
+	named, err := s.selectedEvents(ctx, op.Selection)
+	if err != nil {
+		return nil, err
+	}
+	consumers, eventIDs := refColumns(named)
+	if op.DryRun {
+		return s.reportChanges(ctx, s.db, op, within, named, nil)
+	}
+	var changes []Change
+	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		done, err := do(ctx, tx, pq.Array(consumers), pq.Array(eventIDs))
+		if err != nil {
+			return err
+		}
+		changes, err = s.reportChanges(ctx, tx, op, within, named, done)
+		return err
+	})
+	return changes, err
+}
+
+// selectedEvents returns the events that a selection names, or that its filter matches now.
+func (s *Store) selectedEvents(ctx context.Context, selection Selection) ([]Ref, error) {
+	if selection.Events != nil {
+		return selection.Events, nil
+	}
+	filter := selection.Filter
+	filter.After, filter.Limit = Cursor{}, MaxPage
+	var named []Ref
+	for {
+		page, err := s.List(ctx, filter)
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range page {
+			named = append(named, Ref{d.Consumer, d.EventID})
+			filter.After = d.Cursor()
+		}
+		switch {
+		case len(named) > MaxSelection:
+			return nil, fmt.Errorf("more than %d events match: narrow it down", MaxSelection)
+		case len(page) < MaxPage:
+			return named, nil
+		}
+	}
+}
+
+// reportChanges returns a Change for each of the named events. done has the events that the statement has changed. In a dry run,
+// done is empty, and an event's current state predicts the result. If the number of changes is not op.Expect, reportChanges returns
+// an error, which rolls the operation back.
+func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Operation, within scope, named []Ref, done []changed) ([]Change, error) {
+	consumers, eventIDs := refColumns(named)
+	current, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
+		s.SQL(statesSQL), pq.Array(consumers), pq.Array(eventIDs))
+	if err != nil {
+		return nil, err
+	}
+	states := map[Ref]string{} // the current state of each event that has a row
+	before := map[Ref]string{} // the earlier state of each changed event
+	for _, c := range current {
+		states[c.Ref] = c.state
+	}
+	for _, c := range done {
+		before[c.Ref] = c.state
+	}
+	changes := []Change{}
+	seen := map[Ref]bool{}
+	count := 0
+	for _, ref := range named {
+		if seen[ref] {
+			continue
+		}
+		seen[ref] = true
+		change := Change{Ref: ref, State: states[ref]}
+		state, isChanged := before[ref]
+		if op.DryRun { // no statement has run, so predict its result
+			state = change.State
+			isChanged = within.has(state)
+		}
+		switch {
+		case isChanged:
+			change.State = state
+			count++
+		case change.State == "": // the event has no row
+			change.Err = ErrNotFound
+		default:
+			change.Err = fmt.Errorf("%w: it is %s", within.refusal, change.State)
+		}
+		changes = append(changes, change)
+	}
+	if op.Expect != nil && *op.Expect != count {
+		return nil, fmt.Errorf("%w: %d would change, not %d", ErrUnexpectedCount, count, *op.Expect)
+	}
+	return changes, nil
+}
+
+// closeEvents gives open events the final state "discarded" or "superseded", and releases the keys that they have blocked.
+// correctedBy is the id of the correction that supersedes them, or empty. action and detail go into the audit row, detail as JSON.
+func (s *Store) closeEvents(
+	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by By, action, detail string,
+) ([]changed, error) {
+	const onlyBlocked = false // close dead and parked events too
+	closed, err := postgres.Collect(ctx, tx, (*changed).closeColumns, s.SQL(closeSQL),
+		consumers, eventIDs, state, correctedBy, by.Actor, action, by.Reason, detail, onlyBlocked)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.refuseCalling(ctx, tx, consumers, eventIDs); err != nil {
+		return nil, err
+	}
+	for _, c := range closed {
+		if c.state != inbox.StateParked { // only the parked event of a key blocks it
+			continue
+		}
+		if err := s.ReleaseKey(ctx, tx, c.Consumer, c.topic, c.hash); err != nil {
+			return nil, err
+		}
+	}
+	return closed, nil
+}
+
+// refuseCalling returns ErrCalling if handlers.Call is calling another system for one of the events. The transaction has locked
+// their rows, so no other call can begin.
+func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) error {
+	calling, err := postgres.Collect(ctx, tx, func(r *Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.SQL(callingSQL), consumers, eventIDs)
+	if err != nil || len(calling) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w for event %q: try again, or pause consumer %q first", ErrCalling, calling[0].EventID, calling[0].Consumer)
+}
+
+// operateTries is how often an operation is tried when it loses a race for locks. Such races are expected, because an operation
+// locks the rows and keys of many events.
+const operateTries = 5
+
+// operate runs f in a transaction, which f's context carries too. The transaction has time limits, so a frozen process cannot keep
+// its locks. f may run several times:
+//   - After a lost race for locks, it runs again at once, up to operateTries times in all.
+//   - After ErrCalling, it runs again after a pause, for as long as the lease of a call lasts. f cannot wait for the call inside the
+//     transaction, because the call needs the same locks to finish.
+func (s *Store) operate(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
+	limited := postgres.Tx{Idle: postgres.SettleTimeout, Lock: postgres.SettleTimeout, Durable: true, Commit: inbox.Commit}
+	began := time.Now()
+	return backoff.Retry(ctx, func() (again bool, err error) {
+		for range operateTries {
+			err = limited.Run(ctx, s.db, func(tx *sql.Tx) error { return f(event.ContextWithTx(ctx, tx), tx) })
+			if !failure.LostRace(err) {
+				break
+			}
+		}
+		waitsForCall := errors.Is(err, ErrCalling) && time.Since(began) < external.LeaseTime
+		return waitsForCall, err
+	})
+}
+
+// isOpen reports whether an event in the state may still take effect.
+func isOpen(state string) bool {
+	return state == inbox.StateParked || state == inbox.StateBlocked || state == inbox.StateDead
+}

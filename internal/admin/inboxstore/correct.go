@@ -1,0 +1,298 @@
+package inboxstore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+	"github.com/lib/pq"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/kind"
+	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+//go:embed sql/correction_source.sql
+var correctionSourceSQL string
+
+var (
+	// ErrUnchanged means that a correction has the same payload as the original. Use a replay to handle that payload again.
+	ErrUnchanged = kind.Conflict.New("the payload is the original's: replay it instead")
+	// ErrInvalidPayload means that the validator of a correction refused its payload.
+	ErrInvalidPayload = errors.New("invalid payload")
+
+	// errDryRun makes the transaction of a dry run roll back. It never reaches the caller.
+	errDryRun = errors.New("dry run")
+)
+
+// Correction is a changed payload for an event that a consumer could not handle.
+type Correction struct {
+	Ref
+
+	// Payload replaces the original payload. Nil makes a tombstone.
+	Payload []byte
+	// NewID is the event_id of the correction. The default is a fresh UUIDv7.
+	NewID string
+	// Topic receives the correction. The default is the original's topic.
+	Topic string
+	// Version returns the correction's aggregate_version, inside the transaction that writes it. Nil keeps the original's version.
+	// Set it if the outbox still has the original, because an outbox refuses a second event with the same version.
+	Version func(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error)
+	// Validator checks Payload before anything is written. It is optional.
+	Validator PayloadValidator
+	// DryRun reports what would change and rolls everything back.
+	DryRun bool
+}
+
+// Validate returns an error that names every invalid field.
+func (c Correction) Validate() error {
+	var errs []error
+	if c.NewID != "" {
+		errs = append(errs, naming.ValidateID(c.NewID))
+	}
+	if c.NewID == c.EventID && c.NewID != "" {
+		errs = append(errs, errors.New("NewID is the original's"))
+	}
+	if c.Topic != "" {
+		errs = append(errs, naming.ValidateTopic(c.Topic))
+	}
+	if c.Validator != nil {
+		if err := c.Validator.Validate(c.Payload); err != nil {
+			errs = append(errs, fmt.Errorf("%w: %w", ErrInvalidPayload, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// PayloadValidator checks a payload, for example against a compiled schema.
+type PayloadValidator interface {
+	Validate(payload []byte) error
+}
+
+// Correct replaces a dead, parked or blocked event with another event that has a changed payload. One transaction publishes the
+// correction, marks the original as superseded and writes an audit row. If the original is parked or blocked, the same transaction
+// stores the correction in its place, with its aggregate version. A Subscriber emits it there, and the published copy is a duplicate.
+//
+// The correction keeps the original's metadata, including aggregate and record key. It gets its own event_id and names the
+// original in event.CorrectsIDKey. Every consumer of the topic receives it. A consumer that has handled the original or another
+// correction of it skips it. Any other consumer handles it instead of the original, and in the original's place if that still waits.
+//
+// If this outbox does not write the original's topic, nothing is published there. Only this consumer's inbox gets the correction.
+//
+// The publisher must write in the transaction of the message's context, as outbox.NewContextPublisher does. A dry run needs the
+// publisher too: it does all the work and rolls back, so it fails where a real run would. Payloads appear neither in errors nor
+// in the audit.
+//
+// Correct returns ErrNotFound, ErrNotOpen, ErrCalling, ErrUnchanged, ErrInvalidPayload or the publisher's error.
+func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (Corrected, error) {
+	err := errors.Join(c.Validate(), ValidateBy(by))
+	if publisher == nil {
+		err = errors.Join(errors.New("the publisher is missing"), err)
+	}
+	if err != nil {
+		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
+	}
+	givenID := c.NewID
+	if givenID == "" {
+		c.NewID = uuid.Must(uuid.NewV7()).String()
+	}
+	corrected, err := s.correct(ctx, c, publisher, by)
+	if err != nil {
+		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
+	}
+	if c.DryRun {
+		corrected.EventID = givenID // a real run would generate another id
+	}
+	return corrected, nil
+}
+
+// correct is the work of Correct, for a valid Correction that has its NewID.
+func (s *Store) correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (corrected Corrected, err error) {
+	original, corrected, err := s.planCorrection(ctx, c)
+	if err != nil {
+		return Corrected{}, err
+	}
+	// The detail goes into the audit row. It has only sizes, because a payload may have personal data.
+	detail, err := json.Marshal(map[string]any{
+		"corrected_by": c.NewID, "destination": corrected.Topic, "old_bytes": corrected.Diff.OldBytes, "new_bytes": corrected.Diff.NewBytes,
+	})
+	if err != nil {
+		return Corrected{}, err
+	}
+	// operate runs the function in a transaction, and repeats it after a deadlock, for example.
+	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		// The original's content was read before this transaction, but is still current. It changes only when the row becomes done.
+		from, err := s.lockOriginal(ctx, tx, original)
+		if err != nil {
+			return err
+		}
+		msg, err := correctionOf(original, c, from.payloadHash)
+		if err != nil {
+			return err
+		}
+		if err := c.setVersion(ctx, tx, msg); err != nil {
+			return err
+		}
+		corrected.AggregateVersion = header.VersionOf(msg.Metadata) // the publisher refuses another producer's invalid version below
+		sameTopic := corrected.Topic == original.Topic
+		corrected.InboxOnly = sameTopic && !from.isOwnTopic
+		stores := corrected.InboxOnly || sameTopic && from.state != inbox.StateDead && from.arrivesAsItIs(original, msg)
+		corrected.Overtaken = from.state == inbox.StateDead || !stores
+		if stores { // before the original is closed, or the key's next event would become due first
+			if err := s.storeCorrection(ctx, tx, original, msg, from.keyHash, !corrected.InboxOnly); err != nil {
+				return err
+			}
+		}
+		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
+		const finalState, auditAction = "superseded", "inbox.correct"
+		if _, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail)); err != nil {
+			return err
+		}
+		if stores { // closing an event that was not parked releases no key
+			if err := s.ReleaseKey(ctx, tx, c.Consumer, original.Topic, from.keyHash); err != nil {
+				return err
+			}
+		}
+		if !corrected.InboxOnly {
+			if err := undoDecoding(original, msg, from.headers); err != nil {
+				return err
+			}
+			msg.SetContext(ctx) // ctx carries tx, so the publisher writes in this transaction
+			if err := publisher.Publish(corrected.Topic, msg); err != nil {
+				return err
+			}
+		}
+		if c.DryRun {
+			return errDryRun
+		}
+		return nil
+	})
+	if errors.Is(err, errDryRun) {
+		err = nil
+	}
+	return corrected, err
+}
+
+// planCorrection reads the original and says what would change.
+func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, Corrected, error) {
+	d, err := s.Show(ctx, c.Consumer, c.EventID)
+	if err != nil {
+		return DeadLetter{}, Corrected{}, err
+	}
+	if !isOpen(d.State) {
+		return DeadLetter{}, Corrected{}, fmt.Errorf("%w: it is %s", ErrNotOpen, d.State)
+	}
+	sameKind := (d.Payload == nil) == (c.Payload == nil) // for bytes.Equal, a tombstone equals an empty payload
+	if sameKind && bytes.Equal(d.Payload, c.Payload) {
+		return DeadLetter{}, Corrected{}, ErrUnchanged
+	}
+	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
+}
+
+// source is the result of correction_source.sql.
+type source struct {
+	state                string
+	payloadHash, keyHash []byte
+	isOwnTopic           bool
+	isDecoded            bool   // the consumer has got other bytes than were published
+	headers              []byte // as stored
+}
+
+// lockOriginal keeps the original's state from changing until tx ends.
+func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original DeadLetter) (from source, err error) {
+	err = tx.QueryRowContext(ctx, s.SQL(correctionSourceSQL), original.Consumer, original.EventID, ownID(original)).
+		Scan(&from.state, &from.payloadHash, &from.keyHash, &from.isOwnTopic, &from.isDecoded, &from.headers)
+	if errors.Is(err, sql.ErrNoRows) || err == nil && !isOpen(from.state) {
+		err = ErrNotOpen
+	}
+	return from, err
+}
+
+// arrivesAsItIs reports whether the consumer will recognise the published correction as a duplicate of a stored one. It will not if its
+// Unmarshaler changes the payload, or if it takes the message for a poison message, whose id may repeat.
+func (from source) arrivesAsItIs(original DeadLetter, correction *message.Message) bool {
+	return !from.isDecoded && original.ErrorClass != inbox.ClassUndecodable && !header.MayShareID(correction.UUID, correction.Metadata)
+}
+
+// storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key
+// afterwards. If the correction is published too, its own aggregate version serves only the outbox.
+func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, original DeadLetter, msg *message.Message, keyHash []byte, published bool) (err error) {
+	e := inbox.Event{
+		Consumer: original.Consumer, ID: msg.UUID, Payload: msg.Payload, Headers: msg.Metadata,
+		Delivery: event.Delivery{Topic: original.Topic, Key: original.Key},
+	}
+	if original.RecordTime != nil {
+		e.Delivery.Timestamp = *original.RecordTime
+	}
+	if published {
+		if e.Headers, err = header.InPlaceOf(e.Headers, original.Headers[event.AggregateVersionKey]); err != nil {
+			return err
+		}
+	}
+	stored, err := s.StoreInPlaceOf(ctx, tx, e, original.EventID, keyHash)
+	if err == nil && !stored {
+		return fmt.Errorf("%w: consumer %q has an event with the id %q already: choose another", event.ErrInvalid, e.Consumer, e.ID)
+	}
+	return err
+}
+
+// setVersion sets the aggregate_version of msg, if the caller gave Correction.Version and the event has an aggregate.
+func (c Correction) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
+	aggregateType, id := msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey]
+	if c.Version == nil || aggregateType == "" || id == "" {
+		return nil
+	}
+	version, err := c.Version(ctx, tx, aggregateType, id)
+	msg.Metadata[event.AggregateVersionKey] = strconv.FormatInt(version, 10)
+	return err
+}
+
+// correctionOf returns the message of a correction: the original d with another id and payload. It drops the metadata that applied
+// only to the original's delivery, such as its delay. payloadHash is that of the original's row.
+func correctionOf(d DeadLetter, c Correction, payloadHash []byte) (*message.Message, error) {
+	msg := message.NewMessage(c.NewID, c.Payload)
+	maps.Copy(msg.Metadata, d.Headers)
+	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own
+	delete(msg.Metadata, event.UUIDKey)
+	delete(msg.Metadata, event.DeliverAtKey)
+	delete(msg.Metadata, delay.DelayedUntilKey)
+	delete(msg.Metadata, delay.DelayedForKey)
+	if wasRequeued := header.FailedOn(d.Headers) == d.Topic; wasRequeued {
+		delete(msg.Metadata, header.PoisonedTopicKey)
+	}
+	earlier, _ := header.CorrectionOf(d.Headers) // empty unless the original is a correction too
+	replaced := header.Original{
+		EventID: ownID(d), Row: d.EventID, Topic: d.Topic, PayloadHash: payloadHash, Version: cmp.Or(earlier.Version, header.VersionOf(d.Headers)),
+	}
+	link, err := json.Marshal(header.Correction{ID: c.NewID, Originals: append([]header.Original{replaced}, earlier.Originals...)})
+	if err != nil {
+		return nil, err
+	}
+	msg.Metadata[header.CorrectionKey] = string(link)
+	msg.Metadata[event.CorrectsIDKey] = ownID(d)
+	msg.Metadata[event.IDKey] = c.NewID
+	// The correction must have the original's record key, to keep its partition. If the metadata would give it another key, name the
+	// key explicitly. Metadata can hold only text.
+	key, hasKey := event.Key(msg)
+	keyDiffers := d.Key != nil && (!hasKey || key != string(d.Key))
+	if keyDiffers && postgres.IsText(string(d.Key)) {
+		msg.Metadata[event.PartitionKeyKey] = string(d.Key)
+	}
+	return msg, nil
+}
+
+// ownID returns the id by which other consumers know the event. That is not always the id of its inbox row.
+func ownID(d DeadLetter) string { return cmp.Or(d.Headers[event.IDKey], d.EventID) }

@@ -1,0 +1,87 @@
+package inboxstore_test
+
+import (
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/internal/admin/inboxstore"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+)
+
+func refill(t *testing.T, store *inboxstore.Store, place int64, want inbox.Outcome, e inbox.Event) {
+	t.Helper()
+	outcome, err := store.Refill(t.Context(), e, place, time.Hour)
+	require.NoError(t, err)
+	require.Equal(t, want, outcome, e.ID)
+}
+
+// drained handles events until none is due, and returns them in the order of handling.
+func drained(t *testing.T, store *inboxstore.Store, db *sql.DB, key string) (order []string) {
+	t.Helper()
+	for {
+		e := keyed("", key)
+		err := db.QueryRow(`select event_id, claim from millrace.inbox where state = 'parked' and due_at <= now() and record_key = $1`, e.Delivery.Key).Scan(&e.ID, &e.Claim)
+		if err != nil {
+			require.ErrorIs(t, err, sql.ErrNoRows)
+			return order
+		}
+		order = append(order, e.ID)
+		handle(t, store, emitted(e))
+	}
+}
+
+func TestRefilledEventsComeInTheirPlaceWhateverWasDeliveredMeanwhile(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	refill(t, store, 1, inbox.Parked, keyed("e-1", "a"))
+	_, err := store.Once(t.Context(), keyed("e-9", "a"), inbox.Limits{}, unexpected)
+	require.ErrorIs(t, err, inbox.ErrBlocked)
+	parkBehind(t, store, keyed("e-9", "a"), keyed("e-3", "a"), keyed("e-4", "a"))
+	refill(t, store, 2, inbox.Blocked, keyed("e-2", "a"))
+	refill(t, store, 3, inbox.Duplicate, keyed("e-3", "a"))
+	refill(t, store, 4, inbox.Duplicate, keyed("e-4", "a"))
+	refill(t, store, 5, inbox.Blocked, keyed("e-5", "a"))
+	require.Empty(t, drained(t, store, db, "a"), "held")
+	waiting, err := store.RefillWaiting(t.Context(), "projection", "orders", 100)
+	require.NoError(t, err)
+	require.Zero(t, waiting, "what is held does not wait for the consumer")
+	require.NoError(t, store.ReleaseRefilled(t.Context(), "projection", "orders", []byte("b")))
+	require.Empty(t, drained(t, store, db, "a"), "another key")
+	require.NoError(t, store.ReleaseRefilled(t.Context(), "projection", "orders", []byte("a")))
+	waiting, err = store.RefillWaiting(t.Context(), "projection", "orders", 4)
+	require.NoError(t, err)
+	require.Equal(t, 4, waiting, "at most the limit")
+	require.Equal(t, []string{"e-1", "e-2", "e-3", "e-4", "e-5", "e-9"}, drained(t, store, db, "a"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
+}
+
+func TestRefilledEventsComeBehindWhatIsMovedAsideAlready(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	park(t, store, keyed("old-1", "a"))
+	parkBehind(t, store, keyed("old-2", "a"))
+	refill(t, store, 1, inbox.Blocked, keyed("e-1", "a"))
+	refill(t, store, 2, inbox.Blocked, keyed("e-2", "a"))
+	require.NoError(t, store.ReleaseRefilled(t.Context(), "projection", "orders", nil))
+	require.Equal(t, []string{"old-1", "old-2", "e-1", "e-2"}, drained(t, store, db, "a"))
+}
+
+func TestARefillOfWhatTookEffectLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	store, db := newStore(t)
+	handle(t, store, keyed("e-1", "a"))
+	refill(t, store, 1, inbox.Duplicate, keyed("e-1", "a"))
+	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.inbox_key"))
+	handle(t, store, keyed("e-2", "a"))
+
+	outcome, err := store.Refill(t.Context(), paid("keyless"), 3, 0)
+	require.NoError(t, err)
+	require.Equal(t, inbox.Parked, outcome)
+	handle(t, store, emitted(paid("keyless")))
+	_, err = store.RefillWaiting(t.Context(), "projection", "orders", 0)
+	require.Error(t, err)
+}

@@ -1,0 +1,226 @@
+package inboxstore
+
+// A replay gives dead letters to their consumer again, by making their rows parked. Store.Replay does that for one event. For many
+// events, a replay is a job:
+//
+//   - This file has the request, and the previews that show an operator what the job would do.
+//   - replay_job.go stores the job with its list of events, and reports its progress.
+//   - replayer.go finds jobs and takes their leases. replay_run.go works through one job.
+
+import (
+	"cmp"
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+const (
+	// DefaultMaxReplays is the default of ReplayRequest.MaxReplays.
+	DefaultMaxReplays = 5
+)
+
+// ReplayRequest selects the events of a replay and sets its limits.
+// The public package's ReplayRequest explains the other fields.
+type ReplayRequest struct {
+	Selection
+
+	DedupWindow time.Duration
+	MaxReplays  int
+	Override    string
+
+	PerSecond     float64
+	MaxErrorRatio float64
+	MinResults    int
+
+	Expect *int
+	// ExpectDigest is the ReplayPlan.Digest of a plan that you have checked. If other events would be replayed now, even as many, nothing
+	// is replayed and the error is ErrUnexpectedCount. The default accepts any events.
+	ExpectDigest string
+}
+
+func (r *ReplayRequest) setDefaults() {
+	r.DedupWindow = cmp.Or(r.DedupWindow, DefaultDedupWindow)
+	r.MaxReplays = cmp.Or(r.MaxReplays, DefaultMaxReplays)
+	r.PerSecond = cmp.Or(r.PerSecond, 50)
+	r.MaxErrorRatio = cmp.Or(r.MaxErrorRatio, 0.5)
+	r.MinResults = cmp.Or(r.MinResults, 100)
+}
+
+// Validate returns an error that names every invalid field.
+func (r ReplayRequest) Validate() error {
+	errs := []error{r.Selection.Validate()}
+	if r.Filter.State != "" && r.Filter.State != inbox.StateDead {
+		errs = append(errs, errors.New("State must be empty or dead: only dead letters are replayed"))
+	}
+	errs = append(errs, inbox.NotNegative("DedupWindow", r.DedupWindow), inbox.NotNegative("MaxReplays", r.MaxReplays))
+	if !postgres.IsText(r.Override) {
+		errs = append(errs, errors.New("Override has a NUL byte or invalid UTF-8"))
+	}
+	// The next two ranges are negated as a whole, so that they refuse NaN too.
+	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) {
+		errs = append(errs, fmt.Errorf("PerSecond %g is not between 0 and 1000000", r.PerSecond))
+	}
+	if !(r.MaxErrorRatio >= 0 && r.MaxErrorRatio <= 1) {
+		errs = append(errs, fmt.Errorf("MaxErrorRatio %g is not between 0 and 1", r.MaxErrorRatio))
+	}
+	errs = append(errs, inbox.NotNegative("MinResults", r.MinResults))
+	return errors.Join(errs...)
+}
+
+// arguments returns $1 to $17 of replay_pick.sql. That file selects the events, and every preview appends its own query to it.
+func (r ReplayRequest) arguments() []any {
+	ignoreLimits := r.Override != ""
+	return append(selectionArguments(r.Selection), r.DedupWindow.Milliseconds(), r.MaxReplays, ignoreLimits)
+}
+
+// record returns the JSON form of the request that is stored with the replay.
+func (r ReplayRequest) record() (string, error) {
+	record := map[string]any{
+		"dedup_window_ms": r.DedupWindow.Milliseconds(), "max_replays": r.MaxReplays, "min_results": r.MinResults,
+	}
+	for name, value := range map[string]string{
+		"consumer": r.Filter.Consumer, "topic": r.Filter.Topic, "event_id": r.Filter.EventID, "error_class": r.Filter.ErrorClass,
+		"fingerprint": r.Filter.Fingerprint, "owner": r.Filter.Owner, "event_type": r.Filter.EventType, "tenant": r.Filter.Tenant,
+	} {
+		if value != "" {
+			record[name] = value
+		}
+	}
+	if !r.Filter.Since.IsZero() {
+		record["since"] = r.Filter.Since.UTC()
+	}
+	if !r.Filter.Until.IsZero() {
+		record["until"] = r.Filter.Until.UTC()
+	}
+	if r.Filter.Error != "" || r.Filter.Pattern != "" {
+		record["by_error"] = true // the text itself is not stored, because it may have personal data
+	}
+	if r.Filter.Key != "" {
+		record["by_key"] = true // the key itself is not stored, because it may be personal data, or not text
+	}
+	if r.Events != nil {
+		record["named"] = len(r.Events)
+	}
+	encoded, err := json.Marshal(record)
+	return string(encoded), err
+}
+
+// These are the reasons why a replay skips a selected event.
+const (
+	RefusedUnknown     = "unknown"     // the consumer has no row for it
+	RefusedNotDead     = "not dead"    // the event is in another state
+	RefusedQuarantined = "quarantined" // it was replayed as often as is allowed
+	RefusedTooOld      = "too old"     // its inbox row is older than the dedup window
+	RefusedMismatch    = "mismatch"    // the consumer has its event_id with another payload, so the event could take effect twice
+	RefusedPoisoned    = "poisoned"    // it corrects an event whose poison message may take effect too
+)
+
+var (
+	//go:embed sql/replay_pick.sql
+	replayPickSQL string
+	//go:embed sql/replay_plan.sql
+	replayPlanSQL string
+	//go:embed sql/replay_refused.sql
+	replayRefusedSQL string
+	//go:embed sql/replay_overtaken.sql
+	replayOvertakenSQL string
+	//go:embed sql/replay_calls.sql
+	replayCallsSQL string
+)
+
+// replayErrorsSQL is appended to replay_pick.sql. It returns the errors of the events that would be replayed, as countErrors needs
+// them.
+const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), coalesce(last_error, '') from picked where refusal is null`
+
+// ReplayPlan is what BeginReplay would do.
+type ReplayPlan struct {
+	Count   int           // events that would be replayed
+	Digest  string        // identifies those events, for ReplayRequest.ExpectDigest
+	Parts   []ReplayPart  // counts of all selected events
+	Refused []ReplayEvent // the first 1000 events that would be skipped
+	Errors  []ErrorCount  // the last errors of the events that would be replayed
+}
+
+// previewSQL returns a statement that selects the dead letters of a request, as the table picked, and then runs query on them.
+func (s *Store) previewSQL(query string) string {
+	return s.filtered(replayPickSQL+query, inbox.StateDead)
+}
+
+// PlanReplay says what BeginReplay would do. Nothing is locked or written.
+func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPlan, error) {
+	request.setDefaults()
+	if err := request.Validate(); err != nil {
+		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
+	}
+	var plan ReplayPlan
+	args := request.arguments()
+	// Each of the two statements reads every selected event, so they run at the same time.
+	var counting errgroup.Group
+	counting.Go(func() (err error) {
+		plan.Errors, err = s.countErrors(ctx, s.previewSQL(replayErrorsSQL), args)
+		return err
+	})
+	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
+		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count, &plan.Digest}
+	}, s.previewSQL(replayPlanSQL), args...)
+	if err := cmp.Or(err, counting.Wait()); err != nil {
+		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
+	}
+	refused := 0
+	for _, part := range parts {
+		if part.Refusal == "" {
+			plan.Count += part.Count
+		} else {
+			refused += part.Count
+		}
+	}
+	plan.Parts = parts
+	if refused == 0 {
+		return plan, nil
+	}
+	plan.Refused, err = postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
+		e.Result = "skipped"
+		return []any{&e.Consumer, &e.EventID, &e.Detail}
+	}, s.previewSQL(replayRefusedSQL), args...)
+	if err != nil {
+		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
+	}
+	return plan, nil
+}
+
+// Overtaken returns the first 1000 overtaken events among those that a request would replay, and their total number. It reads the
+// versions from the outbox, so it needs an operator's rights and knows only events that are in this schema's outbox.
+func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []OvertakenEvent, total int, err error) {
+	request.setDefaults()
+	if err := request.Validate(); err != nil {
+		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
+	}
+	events, err = postgres.Collect(ctx, s.db, func(e *OvertakenEvent) []any {
+		return []any{&e.Consumer, &e.EventID, &e.AggregateType, &e.AggregateID, &e.Version, &e.DoneVersion, &total}
+	}, s.previewSQL(replayOvertakenSQL), request.arguments()...)
+	if err != nil {
+		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
+	}
+	return events, total, nil
+}
+
+// UnknownCalls counts the events that a request would replay although they have a call whose outcome is unknown. A replay makes that
+// call again with the same idempotency key, which the provider may have forgotten.
+func (s *Store) UnknownCalls(ctx context.Context, request ReplayRequest) (events int, err error) {
+	request.setDefaults()
+	if err = request.Validate(); err == nil {
+		err = postgres.QueryRow(ctx, s.db, s.previewSQL(replayCallsSQL), request.arguments()...).Scan(&events)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("inbox: unknown calls: %w", err)
+	}
+	return events, nil
+}

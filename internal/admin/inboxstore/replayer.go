@@ -1,0 +1,249 @@
+package inboxstore
+
+// To drive a replay is to work through its events, which replay_run.go does. This file finds the replays that no process
+// drives, and holds the lease that keeps other processes away meanwhile.
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	_ "embed"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/internal/base/finite"
+	"github.com/millrace-go/millrace/internal/base/kind"
+	"github.com/millrace-go/millrace/internal/database/lease"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/process/loop"
+	"github.com/millrace-go/millrace/internal/process/outage"
+)
+
+// maxDriven is how many replays one Run drives at a time.
+const maxDriven = 16
+
+var (
+	//go:embed sql/replay_unfinished.sql
+	replayUnfinishedSQL string
+	//go:embed sql/replay_claim.sql
+	replayClaimSQL string
+	//go:embed sql/replay_end.sql
+	replayEndSQL string
+)
+
+var (
+	// ErrReplayHeld means that another process drives the replay.
+	ErrReplayHeld = kind.Conflict.New("another process drives the replay")
+	// ErrReplayStopped means that a replay was stopped, by an operator or because too many of its events failed.
+	// Store.ResumeReplay continues it.
+	ErrReplayStopped = kind.Partly.New("the replay has stopped")
+)
+
+// Replayer drives replays: it releases their events to the consumers' Subscribers and records each result. A lease in the database
+// gives each replay to one process at a time. The public package's Replayer states the contract.
+type Replayer struct {
+	store  *Store
+	config ReplayerConfig
+	logger watermill.LoggerAdapter
+	loop   *loop.Loop
+}
+
+// NewReplayer returns a Replayer that uses db and never closes it. A nil logger logs nothing.
+func NewReplayer(db *sql.DB, config ReplayerConfig, logger watermill.LoggerAdapter) (*Replayer, error) {
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("inbox: replayer: %w", err)
+	}
+	config.setDefaults()
+	store, err := NewStore(db, Config{Schema: config.Schema})
+	if err != nil {
+		return nil, err
+	}
+	if logger == nil {
+		logger = watermill.NopLogger{}
+	}
+	return &Replayer{store: store, config: config, logger: logger, loop: loop.New()}, nil
+}
+
+// Run drives every replay whose lease is free, until ctx ends or Close is called. It keeps trying during a database outage.
+func (r *Replayer) Run(ctx context.Context) { r.loop.Run(ctx, r.run) }
+
+// Running returns a channel that is closed once Run has started.
+func (r *Replayer) Running() chan struct{} { return r.loop.Running() }
+
+// Close stops Run and waits for it. Run gives its leases back, so other processes can continue at once. Close does not stop your
+// own calls of Drive: cancel their context. You can call Close more than once. After Close, Run does nothing.
+func (r *Replayer) Close() error {
+	r.loop.Close()
+	return nil
+}
+
+// run searches for replays with a free lease once per SearchInterval, and drives each on a goroutine of its own.
+func (r *Replayer) run(ctx context.Context) {
+	var (
+		driving sync.WaitGroup
+		mu      sync.Mutex
+		driven  = map[string]bool{} // the ids of the replays that have a goroutine; mu guards it
+		failing outage.Log
+	)
+	defer driving.Wait()
+	ticker := time.NewTicker(r.config.SearchInterval)
+	defer ticker.Stop()
+	for {
+		// Attend ends the query if the database stops answering.
+		ids, err := postgres.Attend(ctx, func(ctx context.Context) ([]string, error) {
+			return postgres.Collect(ctx, r.store.db, func(id *string) []any { return []any{id} }, r.store.SQL(replayUnfinishedSQL), maxDriven)
+		}, r.store.db)
+		if ctx.Err() != nil {
+			return
+		}
+		failing.Note(r.logger, replaysUnreadable, err)
+		for _, id := range ids {
+			mu.Lock()
+			if driven[id] || len(driven) >= maxDriven {
+				mu.Unlock()
+				continue
+			}
+			driven[id] = true
+			mu.Unlock()
+			driving.Go(func() {
+				r.driveAndLog(ctx, id)
+				mu.Lock()
+				delete(driven, id)
+				mu.Unlock()
+			})
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+// driveAndLog drives one replay for Run. It logs the result, because no caller receives it.
+func (r *Replayer) driveAndLog(ctx context.Context, id string) {
+	fields := watermill.LogFields{"replay_id": id}
+	r.logger.Info("Replay is taken up", fields)
+	job, err := r.Drive(ctx, id)
+	switch {
+	case ctx.Err() != nil, errors.Is(err, ErrReplayHeld): // another process continues the replay
+	case job.StoppedBy != "":
+		r.logger.Info("Replay is ended by an operator", fields.Add(watermill.LogFields{"actor": job.StoppedBy, "state": job.State}))
+	case errors.Is(err, ErrReplayStopped):
+		r.logger.Error("Replay has stopped", err, fields)
+	case err != nil:
+		r.logger.Error("Replay is interrupted and will be taken up again", err, fields)
+	default:
+		r.logger.Info("Replay is done", fields.Add(watermill.LogFields{
+			"replayed": job.Done, "failed": job.Failed, "skipped": job.Skipped,
+		}))
+	}
+}
+
+// Drive drives one replay until each event has a result, and returns the replay. For a finished replay it returns at once.
+//
+// If ctx ends, Drive gives the lease back and returns the context's error. Any process can then continue the replay. Consumers
+// still handle the events that were released.
+//
+// Drive returns ErrNotFound for an unknown id, and ErrReplayHeld while another process drives the replay. It returns
+// ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier. Package job stops and cancels.
+func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
+	// A replay may take hours, so it has no time limit. Attend ends it only if the database stops answering.
+	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
+}
+
+// driveAndRead drives a replay if it is running, and returns the replay as it is afterwards.
+func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, error) {
+	job, err := r.store.ReplayJob(ctx, id)
+	if err != nil {
+		return ReplayJob{}, err
+	}
+	if job.State == "running" {
+		err = r.drive(ctx, job.ID)
+		reading, cancel := postgres.Settling(ctx) // the caller gets the latest counts even if ctx has ended
+		defer cancel()
+		read, readErr := r.store.ReplayJob(reading, job.ID)
+		if readErr != nil {
+			return job, errors.Join(err, readErr)
+		}
+		job = read
+		// An operator's stop takes the lease away, and r.drive then returns the same error as if another process had the replay.
+		endedByOperator := job.State != "running" && errors.Is(err, ErrReplayHeld)
+		if endedByOperator {
+			err = nil
+		}
+	}
+	if err == nil && job.State == "stopped" {
+		err = fmt.Errorf("%w: %s", ErrReplayStopped, job.StopReason)
+	}
+	if err != nil {
+		return job, fmt.Errorf("inbox: replay %s: %w", job.ID, err)
+	}
+	return job, nil
+}
+
+// drive takes the lease, drives the replay and gives the lease back.
+func (r *Replayer) drive(ctx context.Context, id string) error {
+	run := &replayRun{store: r.store, config: r.config, id: id}
+	// The lease is a time in the replay's row. A renewal returns ErrReplayHeld once the lease is lost.
+	run.lease = lease.OnRow(r.store.db, r.store.SQL(replayRenewSQL), r.config.Lease, ErrReplayHeld)
+	run.lease.ID = id
+	// Take the lease, and note its end. The statement returns no row if the replay is not free.
+	err := lease.Write(ctx, r.store.db, []any{&run.lease.Until}, r.store.SQL(replayClaimSQL), id, r.config.Lease.Milliseconds())
+	switch {
+	case errors.Is(err, sql.ErrNoRows):
+		return ErrReplayHeld
+	case err != nil:
+		return err
+	}
+	state, reason, err := run.run(ctx)
+	if err != nil && ctx.Err() != nil {
+		err = ctx.Err() // lib/pq has an error of its own for a cancelled statement
+	}
+	// Store the new state and give the lease back even if ctx has ended, so that another process can continue at once.
+	settling, cancel := postgres.Settling(ctx)
+	defer cancel()
+	endSQL := r.store.SQL(replayEndSQL)
+	n, endErr := postgres.Affected(postgres.Exec(settling, r.store.db, endSQL, id, run.lease.Until, state, reason))
+	leaseLost := endErr == nil && n == 0
+	if leaseLost && err == nil {
+		endErr = ErrReplayHeld
+	}
+	return errors.Join(err, endErr)
+}
+
+// ReplayerConfig configures a Replayer. The zero value is ready for production.
+// The public package's ReplayerConfig explains the fields.
+type ReplayerConfig struct {
+	Schema         string
+	PollInterval   time.Duration
+	MaxInFlight    int
+	Lease          time.Duration
+	SearchInterval time.Duration
+}
+
+func (c *ReplayerConfig) setDefaults() {
+	finite.Times(&c.PollInterval, &c.Lease)
+	c.PollInterval = cmp.Or(c.PollInterval, 200*time.Millisecond)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, 100)
+	c.Lease = cmp.Or(c.Lease, 30*time.Second)
+	c.SearchInterval = cmp.Or(c.SearchInterval, 5*time.Second)
+}
+
+// Validate returns an error that names every invalid field.
+func (c ReplayerConfig) Validate() error {
+	return errors.Join(inbox.Config{Schema: c.Schema}.Validate(),
+		inbox.NotNegative("PollInterval", c.PollInterval), inbox.NotNegative("MaxInFlight", c.MaxInFlight),
+		inbox.NotNegative("Lease", c.Lease), inbox.NotNegative("SearchInterval", c.SearchInterval))
+}
+
+var replaysUnreadable = outage.Lines{
+	Begins: "Cannot search for unfinished replays; trying again",
+	Lasts:  "Still cannot search for unfinished replays",
+	Ends:   "Unfinished replays are searched for again",
+}
