@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/reconciliation"
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -96,7 +96,7 @@ func reconcile(t *testing.T, db *sql.DB, explain ...ledger.Finding) []ledger.Fin
 	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
 	require.NoError(t, err)
 	for _, f := range explain {
-		require.NoError(t, reconciliation.NewStore(db, "").Explain(t.Context(), f.Kind, f.Subject, inbox.By{Actor: "operator", Reason: "lost with the primary"}))
+		require.NoError(t, findings.NewStore(db, "").Explain(t.Context(), f.Kind, f.Subject, inbox.By{Actor: "operator", Reason: "lost with the primary"}))
 	}
 	report, err := l.Run(t.Context())
 	require.NoError(t, err)
@@ -134,9 +134,9 @@ func TestTheStepsAfterAFailoverToAnAsynchronousStandby(t *testing.T) {
 	r.set("paid", "a")
 	r.set("placed", "b")
 	require.Equal(t, []string{"paid", "placed"}, r.seen())
-	findings := reconcile(t, pair.DB)
-	require.Len(t, findings, 3)
-	require.Empty(t, reconcile(t, pair.DB, findings...))
+	open := reconcile(t, pair.DB)
+	require.Len(t, open, 3)
+	require.Empty(t, reconcile(t, pair.DB, open...))
 }
 
 func TestTheStepsAfterAPointInTimeRecovery(t *testing.T) {
@@ -159,8 +159,8 @@ func TestTheStepsAfterAPointInTimeRecovery(t *testing.T) {
 	r.start(dsn)
 	r.set("paid", "a", "b")
 	require.Equal(testkit.Promise(t), []string{"paid", "paid"}, r.seen())
-	findings := reconcile(t, db)
-	require.Len(t, findings, 1)
-	require.Equal(t, ledger.KindExtraInTopic, findings[0].Kind)
-	require.Empty(t, reconcile(t, db, findings...))
+	open := reconcile(t, db)
+	require.Len(t, open, 1)
+	require.Equal(t, ledger.KindExtraInTopic, open[0].Kind)
+	require.Empty(t, reconcile(t, db, open...))
 }

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/reconciliation"
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/status/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -207,7 +207,7 @@ func (w *world) explain() { w.explainIf(func(finding) bool { return true }) }
 // explainIf explains findings of the newest runs.
 func (w *world) explainIf(chosen func(finding) bool) {
 	for _, home := range w.inUse() {
-		l := reconciliation.NewStore(w.db[home].DB, "")
+		l := findings.NewStore(w.db[home].DB, "")
 		if len(must(l.Runs(w.t.Context(), 1))) == 0 {
 			continue
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -23,9 +23,9 @@ func TestTheSwitchReadsTheLogsEndsAfterTheLastReceipt(t *testing.T) {
 	relay := testkit.Begin(t, db)
 	testkit.Exec(t, relay, appendSQL, topic, 1, "b")
 	testkit.Exec(t, relay, "select from millrace.outbox_shard where shard = 0 for key share") // as a receipt does
-	result := make(chan carriers.KafkaSwitched, 1)
+	result := make(chan switchover.KafkaSwitched, 1)
 	go func() {
-		switched, err := carriers.SwitchToKafka(t.Context(), db, config, by)
+		switched, err := switchover.SwitchToKafka(t.Context(), db, config, by)
 		assert.NoError(t, err)
 		result <- switched
 	}()

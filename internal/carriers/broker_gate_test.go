@@ -19,7 +19,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -115,8 +115,8 @@ func (m *move) handler(consumer string) func(context.Context, *sql.Tx, booking) 
 	}
 }
 
-func (m *move) toKafka(timeout time.Duration) (carriers.KafkaSwitched, error) {
-	return carriers.SwitchToKafka(m.t.Context(), m.db, carriers.KafkaSwitchConfig{Kafka: m.kafka, Timeout: timeout}, by)
+func (m *move) toKafka(timeout time.Duration) (switchover.KafkaSwitched, error) {
+	return switchover.SwitchToKafka(m.t.Context(), m.db, switchover.KafkaSwitchConfig{Kafka: m.kafka, Timeout: timeout}, by)
 }
 
 // awaitMore waits for n further effects.
@@ -230,7 +230,7 @@ func TestRelaysContinueAfterASwitchHasGivenUp(t *testing.T) {
 	testkit.Exec(t, m.db, "update millrace.outbox_log set at = at + interval '1 hour'") // so the consumer does not look far behind
 
 	switched, err := m.toKafka(time.Second)
-	require.ErrorIs(t, err, carriers.ErrBrokerStays)
+	require.ErrorIs(t, err, switchover.ErrBrokerStays)
 	require.ErrorContains(t, err, "after 1s, consumer stuck has 1 unread event")
 	require.False(t, switched.Changed)
 	m.book("a", 2)

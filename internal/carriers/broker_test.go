@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -27,11 +28,11 @@ const (
 var by = inbox.By{Actor: "operator", Reason: "test"}
 
 // onPostgres returns a database whose broker is PostgreSQL, and the settings for its switch.
-func onPostgres(t *testing.T) (db *sql.DB, dsn string, config carriers.KafkaSwitchConfig) {
+func onPostgres(t *testing.T) (db *sql.DB, dsn string, config switchover.KafkaSwitchConfig) {
 	t.Helper()
 	db, dsn = testkit.MigratedDatabase(t)
 	require.NoError(t, eventlog.Require(t.Context(), db, "millrace", true))
-	return db, dsn, carriers.KafkaSwitchConfig{Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}}
+	return db, dsn, switchover.KafkaSwitchConfig{Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}}
 }
 
 func TestEachObstacleToKafkaIsNamed(t *testing.T) {
@@ -50,16 +51,16 @@ func TestEachObstacleToKafkaIsNamed(t *testing.T) {
 	testkit.Exec(t, db, "insert into millrace.inbox_pause (consumer, actor, reason) values ('paused', 'a', 'b'), ('done', 'a', 'b')")
 
 	for _, config.DryRun = range []bool{true, false} {
-		switched, err := carriers.SwitchToKafka(t.Context(), db, config, by)
-		require.ErrorIs(t, err, carriers.ErrBrokerStays)
+		switched, err := switchover.SwitchToKafka(t.Context(), db, config, by)
+		require.ErrorIs(t, err, switchover.ErrBrokerStays)
 		require.Len(t, switched.Obstacles, 4)
 		for n, want := range []string{`no topic .*\.unsent`, "consumer resume paused", "slow has 1 unread event .* 1h0m", "retention forget stopped"} {
 			require.Regexp(t, want, switched.Obstacles[n])
 		}
 	}
-	status, err := carriers.ReadBrokerStatus(t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "")
+	status, err := switchover.ReadBrokerStatus(t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "")
 	require.NoError(t, err)
-	require.Equal(t, carriers.BrokerPostgres, status.Broker)
+	require.Equal(t, switchover.BrokerPostgres, status.Broker)
 	require.Len(t, status.Consumers, 4)
 }
 
@@ -74,14 +75,14 @@ func TestADryRunAdvisesAndChangesNothing(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.retention_consumer set forgotten_at = now() where consumer = 'gone'")
 
 	config.DryRun = true
-	switched, err := carriers.SwitchToKafka(t.Context(), db, config, inbox.By{})
+	switched, err := switchover.SwitchToKafka(t.Context(), db, config, inbox.By{})
 	require.NoError(t, err)
 	require.True(t, switched.Changed)
 	require.Len(t, switched.Remains, 4)
 	for n, want := range []string{"consumer gone has 1 unread event", "has already in " + topic, "create " + topic + ".dlq", "deploy"} {
 		require.Contains(t, switched.Remains[n], want)
 	}
-	require.Equal(t, carriers.BrokerPostgres, testkit.Scan[string](t, db, "select millrace.broker()"))
+	require.Equal(t, switchover.BrokerPostgres, testkit.Scan[string](t, db, "select millrace.broker()"))
 }
 
 func TestALongTopicGetsADeadLetterTopicThatKafkaAccepts(t *testing.T) {
@@ -90,8 +91,8 @@ func TestALongTopicGetsADeadLetterTopicThatKafkaAccepts(t *testing.T) {
 	testkit.Exec(t, db, readingSQL, "mail", strings.Repeat("a", 249))
 
 	config.DryRun = true
-	switched, err := carriers.SwitchToKafka(t.Context(), db, config, inbox.By{})
-	require.ErrorIs(t, err, carriers.ErrBrokerStays, "Kafka lacks the topic")
+	switched, err := switchover.SwitchToKafka(t.Context(), db, config, inbox.By{})
+	require.ErrorIs(t, err, switchover.ErrBrokerStays, "Kafka lacks the topic")
 	require.Len(t, switched.DeadLetterTopics, 1)
 	require.Regexp(t, `^a{200}\.[0-9a-f]{8}\.dlq$`, switched.DeadLetterTopics[0])
 }
@@ -101,7 +102,7 @@ func TestOnlyOneSwitchToKafkaCounts(t *testing.T) {
 	db, _, config := onPostgres(t)
 	changed := make(chan bool, 2)
 	run := func() {
-		switched, err := carriers.SwitchToKafka(t.Context(), db, config, by)
+		switched, err := switchover.SwitchToKafka(t.Context(), db, config, by)
 		assert.NoError(t, err)
 		changed <- switched.Changed
 	}
@@ -124,7 +125,7 @@ func TestEventsOfTheLogWaitOnlyForItsConsumers(t *testing.T) {
 	db, _, config := onPostgres(t)
 	topic := testkit.Topic(t, 1)
 	testkit.Exec(t, db, readingSQL, "earlier", topic)
-	_, err := carriers.SwitchToKafka(t.Context(), db, config, by)
+	_, err := switchover.SwitchToKafka(t.Context(), db, config, by)
 	require.NoError(t, err)
 	testkit.Exec(t, db, awaitedSQL, "later", topic)
 	require.Equal(t, []string{"later"}, testkit.Column[string](t, db, "select consumer from millrace.inbox_consumer where waived_until is not null"))
@@ -133,14 +134,14 @@ func TestEventsOfTheLogWaitOnlyForItsConsumers(t *testing.T) {
 func TestDebeziumIsRefusedOnPostgres(t *testing.T) {
 	t.Parallel()
 	db, _, config := onPostgres(t)
-	_, err := carriers.Switch(t.Context(), db, carriers.SwitchConfig{To: carriers.Debezium, Kafka: config.Kafka}, by)
-	require.ErrorIs(t, err, carriers.ErrObstacles)
+	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: carriers.Debezium, Kafka: config.Kafka}, by)
+	require.ErrorIs(t, err, switchover.ErrObstacles)
 	require.ErrorContains(t, err, "millrace broker switch kafka")
 }
 
 func TestSwitchToKafkaNamesEveryBadField(t *testing.T) {
 	t.Parallel()
-	_, err := carriers.SwitchToKafka(t.Context(), nil, carriers.KafkaSwitchConfig{Schema: "A", Timeout: -1}, by)
+	_, err := switchover.SwitchToKafka(t.Context(), nil, switchover.KafkaSwitchConfig{Schema: "A", Timeout: -1}, by)
 	for _, field := range []string{"Schema", "Kafka: ", "Timeout", "database"} {
 		require.ErrorContains(t, err, field)
 	}
@@ -160,7 +161,7 @@ func TestTheLogsConsumersAreReadWithoutJIT(t *testing.T) {
 		end $$;
 		alter table millrace.outbox_log rename to logged;
 		create view millrace.outbox_log as select * from millrace.logged where uncompiled()`)
-	status, err := carriers.ReadBrokerStatus(t.Context(), db, "")
+	status, err := switchover.ReadBrokerStatus(t.Context(), db, "")
 	require.NoError(t, err)
 	require.Len(t, status.Consumers, 1)
 }

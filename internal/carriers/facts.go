@@ -13,6 +13,11 @@ import (
 //go:embed sql/status.sql
 var statusSQL string
 
+// UnsettledSQL begins a statement about the events that have no receipt.
+//
+//go:embed sql/unsettled.sql
+var UnsettledSQL string
+
 // The carriers.
 const (
 	Relay    = "relay"
@@ -60,7 +65,7 @@ type Facts struct {
 func ReadFacts(ctx context.Context, db postgres.Querier, schema, publication, slot string) (f Facts, err error) {
 	const suffix, maxName = "_outbox", 63
 	name := schema[:min(len(schema), maxName-len(suffix))] + suffix
-	if err := scanJSON(postgres.QueryRow(ctx, db, postgres.Statement(statusSQL, schema), publication, slot, name), &f); err != nil {
+	if err := ScanJSON(postgres.QueryRow(ctx, db, postgres.Statement(statusSQL, schema), publication, slot, name), &f); err != nil {
 		return f, err
 	}
 	if f.Since != nil {
@@ -69,7 +74,8 @@ func ReadFacts(ctx context.Context, db postgres.Querier, schema, publication, sl
 	return f, nil
 }
 
-func scanJSON(row postgres.Row, into any) error {
+// ScanJSON decodes the only column of a row.
+func ScanJSON(row postgres.Row, into any) error {
 	var text []byte
 	if err := row.Scan(&text); err != nil {
 		return err
@@ -102,3 +108,8 @@ func (f Facts) NeedsLogical() string {
 func (f Facts) NeedsInsertsOnly() string {
 	return fmt.Sprintf("publication %s must have inserts and nothing else. Run: alter publication %[1]s set (publish = 'insert')", f.Publication)
 }
+
+// DeleteOffsets is the step that makes the connector continue where its slot is. Kafka Connect stores a position in the WAL, which
+// means nothing for another slot or a restored database. Debezium refuses a position before its slot, but trusts one that is ahead,
+// and skips all events up to it. The heartbeat in connector.properties stops that only while the position lies past the end of the WAL.
+const DeleteOffsets = "delete its offsets (Kafka Connect: DELETE /connectors/NAME/offsets)"

@@ -23,8 +23,8 @@ import (
 const (
 	// linger is how long records are collected, because each statement writes a row of receipts for each shard.
 	linger = 200 * time.Millisecond
-	// listTimeout limits the questions to Kafka in one survey.
-	listTimeout = 10 * time.Second
+	// ListTimeout limits the questions to Kafka in one survey.
+	ListTimeout = 10 * time.Second
 	// stallAfter is how long a topic may stand before its end. Kafka may have deleted the records in between.
 	stallAfter = 30 * time.Second
 )
@@ -60,7 +60,7 @@ func newTopics(connection kafka.Connection, logger watermill.LoggerAdapter) *top
 
 // follow begins to read each topic at its time, unless it is read already.
 func (t *topics) follow(ctx context.Context, since map[string]time.Time) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ListTimeout)
 	defer cancel()
 	for topic, from := range since {
 		if p := t.followed[topic]; p == nil || len(p.next) == 0 {
@@ -115,7 +115,7 @@ func (t *topics) recount(ctx context.Context) (grown map[string]int32) {
 	if len(read) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ListTimeout)
 	defer cancel()
 	names := slices.Sorted(maps.Keys(read))
 	listed, err := ask.Kafka(t.client).ListTopics(ctx, names...)
@@ -199,7 +199,7 @@ func eventID(r *kgo.Record) string {
 // readToEnd returns those of the topics that were read up to where they ended at the first call. undecided is true while one is still
 // being read. A topic whose offsets Kafka does not tell is neither.
 func (t *topics) readToEnd(ctx context.Context, topics []string) (ended []string, undecided bool) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ListTimeout)
 	defer cancel()
 	for _, topic := range topics {
 		p := t.followed[topic]
@@ -251,7 +251,7 @@ func (t *topics) note(topic string, err error) {
 
 // trouble returns the last failure, unless that is long ago.
 func (t *topics) trouble() error {
-	if time.Since(t.failedAt) > 2*listTimeout {
+	if time.Since(t.failedAt) > 2*ListTimeout {
 		return nil
 	}
 	return t.failure

@@ -104,8 +104,8 @@ func (r *reading) survey(ctx context.Context) error {
 		return err
 	}
 	var s survey
-	row := postgres.QueryRow(ctx, r.db, r.query(unsettledSQL+surveySQL), r.lease.ID, r.checkpoint.Snapshot, r.checkpoint.WAL)
-	if err := scanJSON(row, &s); err != nil {
+	row := postgres.QueryRow(ctx, r.db, r.query(UnsettledSQL+surveySQL), r.lease.ID, r.checkpoint.Snapshot, r.checkpoint.WAL)
+	if err := ScanJSON(row, &s); err != nil {
 		return fmt.Errorf("survey the outbox: %w", err)
 	}
 	if !s.Held || s.Anchor != r.anchor {
@@ -171,7 +171,7 @@ func (r *reading) quarantine(ctx context.Context, topics []string) error {
 	if len(topics) == 0 {
 		return nil
 	}
-	lost, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(unsettledSQL+quarantineSQL),
+	lost, err := postgres.Affected(postgres.Exec(ctx, r.db, r.query(UnsettledSQL+quarantineSQL),
 		r.lease.ID, r.checkpoint.Snapshot, pq.Array(topics), errNeverArrived.Error()))
 	if err != nil {
 		return fmt.Errorf("quarantine lost events: %w", err)

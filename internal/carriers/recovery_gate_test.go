@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/carrier"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -131,7 +132,7 @@ func sizeAdvised(t *testing.T, s *shop) {
 	dry.DryRun = true
 	advises := func(text string) {
 		t.Helper()
-		planned, err := carriers.Switch(t.Context(), s.db, dry, by)
+		planned, err := switchover.Switch(t.Context(), s.db, dry, by)
 		require.NoError(t, err)
 		require.NotEmpty(t, planned.Remains)
 		require.Contains(t, planned.Remains[0], text)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/admin/errorpattern"
 	"github.com/millrace-go/millrace/internal/consumer/errortext"
 )
 
@@ -43,7 +44,7 @@ func TestATallyKeepsThePartsWithFewValues(t *testing.T) {
 		"apostrophes": {20, func(n int) string { return fmt.Sprintf("can't %s %d, won't retry", []string{"read", "pay"}[n%2], n) },
 			map[string]int64{"can't read …, won't retry": 10, "can't pay …, won't retry": 10}},
 	} {
-		var tally errortext.Tally
+		var tally errorpattern.Tally
 		for n := range c.texts {
 			tally.Add(c.text(n))
 		}
@@ -57,7 +58,7 @@ func FuzzEachTextMatchesAPatternOfItsTally(f *testing.F) {
 		if !utf8.ValidString(template) || !utf8.ValidString(other) || len(template)+len(other) > 500 {
 			return
 		}
-		var tally errortext.Tally
+		var tally errorpattern.Tally
 		texts := []string{other}
 		for n := range 7 {
 			texts = append(texts, strings.ReplaceAll(template, "#", fmt.Sprint(n)))

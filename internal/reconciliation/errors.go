@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/millrace-go/millrace/internal/base/kind"
+	"github.com/millrace-go/millrace/internal/base/sentinel"
 )
 
 // ErrStandby means that the database is a standby. A standby's snapshot does not list the transactions in progress.
@@ -41,3 +42,6 @@ var ErrCancelled = kind.Partly.New("cancelled")
 
 // ErrNotPast means that admin.RefillRequest.Until is in the future, by the clock of the consumer's database.
 var ErrNotPast = kind.Invalid.New("the period must end in the past, or a second run would repeat its events once more")
+
+// ErrNotFound means that a run, a finding or what a request names does not exist. Users match it with inbox.ErrNotFound.
+var ErrNotFound = sentinel.New(sentinel.NotFound, "not found")

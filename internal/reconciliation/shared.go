@@ -1,3 +1,5 @@
+// Package reconciliation has what a run of package ledger shares with an operator's refills, repairs and reports: the names of its
+// states and passes, its errors, and the way in which it reads a page.
 package reconciliation
 
 import (
@@ -15,8 +17,6 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
-
-// A reconciliation shares these with a refill and a repair.
 
 // The defaults of ledger.Config.
 const (

@@ -36,7 +36,7 @@ const StateOffsetCommitted = "offset_committed"
 // StateCompacted is ledger.Consumed without an inbox row: the topic is compacted, and the consumer has finished a later event of the key instead.
 const StateCompacted = "compacted"
 
-// The values of redelivery.RepairEvent.Result.
+// The values of admin.RepairEvent.Result.
 const (
 	ResendWaiting = "waiting"
 	ResendSent    = "sent"

@@ -98,7 +98,7 @@ func findRun(ctx context.Context, db *sql.DB, schema, runID string) (id string, 
 
 // Explain explains the findings of a request if confirm names them. With request.DryRun, it only counts. It also returns the value that
 // confirms them.
-func Explain(ctx context.Context, store reconciliation.Store, request reconciliation.ExplainRequest, confirm string) (n int64, current string, err error) {
+func Explain(ctx context.Context, store Store, request ExplainRequest, confirm string) (n int64, current string, err error) {
 	if request.DryRun || confirm != confirmation.Any {
 		if request, err = store.Preview(ctx, request); err != nil {
 			return 0, "", err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/internal/admin/errorpattern"
 	"github.com/millrace-go/millrace/internal/consumer/errortext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -89,7 +90,7 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 		group ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
 		text  string
 	)
-	tallies := map[ErrorCount]*errortext.Tally{} // a Tally merges texts that differ only in parts such as ids
+	tallies := map[ErrorCount]*errorpattern.Tally{} // a Tally merges texts that differ only in parts such as ids
 	columns := []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
 	err := postgres.Each(ctx, s.db, statement, args, func(scan postgres.Scan) error {
 		if err := scan(columns...); err != nil {
@@ -97,7 +98,7 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 		}
 		tally := tallies[group]
 		if tally == nil {
-			tally = &errortext.Tally{}
+			tally = &errorpattern.Tally{}
 			tallies[group] = tally
 		}
 		tally.Add(text)

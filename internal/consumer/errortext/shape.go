@@ -1,6 +1,6 @@
 // Package errortext tells the kind of a failure from the data in its text.
 //
-// Shape looks at one text, so it must take every number for data. A Tally sees many texts, and keeps the parts that have few values.
+// Shape looks at one text, so it must take every number for data. Package errorpattern sees many, and keeps the parts with few values.
 package errortext
 
 import (
@@ -33,7 +33,7 @@ func Shape(text string) string {
 	})
 }
 
-// Any stands for any text, in the patterns of a Tally and in those that people type.
+// Any stands for any text, in the patterns of package errorpattern and in those that people type.
 const Any = "…"
 
 var toLike = strings.NewReplacer(`\`, `\\`, `%`, `\%`, `_`, `\_`, Any, `%`)

@@ -12,7 +12,6 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/format/usertext"
-	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 type explainReport struct {
@@ -27,7 +26,7 @@ type explainReport struct {
 func newReconcileExplain(a *app) *cobra.Command {
 	var (
 		f       command.Confirmation
-		request reconciliation.ExplainRequest
+		request findings.ExplainRequest
 	)
 	cmd := &cobra.Command{
 		Use:   "explain [KIND [SUBJECT]] --reason REASON",
@@ -68,7 +67,7 @@ Exit codes: 5 no such finding, 6 the selection differs.`,
 			}
 			return checkBy(request.By)
 		},
-		RunE: a.onLedgerStore(func(ctx context.Context, l reconciliation.Store, args []string) (err error) {
+		RunE: a.onLedgerStore(func(ctx context.Context, l findings.Store, args []string) (err error) {
 			if len(args) == 2 {
 				request.Subject = args[1]
 				a.IDsToChange = args[1:] // most subjects are event ids

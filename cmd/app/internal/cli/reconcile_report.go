@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/internal/reconciliation"
@@ -81,7 +82,7 @@ func newReconcileRuns(a *app) *cobra.Command {
 		Use:   "runs",
 		Short: "List the newest runs",
 		Args:  command.NoArgs,
-		RunE: a.onLedgerStore(func(ctx context.Context, l reconciliation.Store, _ []string) error {
+		RunE: a.onLedgerStore(func(ctx context.Context, l findings.Store, _ []string) error {
 			if limit < 1 || limit > reconciliation.MaxPage {
 				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, reconciliation.MaxPage))
 			}
@@ -89,7 +90,7 @@ func newReconcileRuns(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			report := reconcileRuns{append([]reconciliation.Summary{}, runs...)}
+			report := reconcileRuns{append([]findings.Summary{}, runs...)}
 			return command.Listing(a.App, runs, report, report.show)
 		}),
 	}
@@ -99,7 +100,7 @@ func newReconcileRuns(a *app) *cobra.Command {
 }
 
 type reconcileRuns struct {
-	Runs []reconciliation.Summary `json:"runs"`
+	Runs []findings.Summary `json:"runs"`
 }
 
 func (r reconcileRuns) show(t table.Writer) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/format/usertext"
@@ -26,7 +26,7 @@ func (c Commands) newBroker() *cobra.Command {
 func (c Commands) newBrokerStatus() *cobra.Command {
 	cmd := &cobra.Command{Use: "status", Short: "Show whether PostgreSQL is the broker, and how far its consumers have read", Args: command.NoArgs}
 	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, _ []string) error {
-		status, err := carriers.ReadBrokerStatus(ctx, db, schema)
+		status, err := switchover.ReadBrokerStatus(ctx, db, schema)
 		if err != nil {
 			return err
 		}
@@ -38,9 +38,9 @@ func (c Commands) newBrokerStatus() *cobra.Command {
 	})
 }
 
-func showBroker(t table.Writer, s carriers.BrokerStatus, undecided bool) {
+func showBroker(t table.Writer, s switchover.BrokerStatus, undecided bool) {
 	switch {
-	case s.Broker == carriers.BrokerPostgres:
+	case s.Broker == switchover.BrokerPostgres:
 		t.AppendRow(table.Row{"broker", s.Broker})
 	case s.SwitchedAt != nil:
 		t.AppendRow(table.Row{"broker", "kafka, switched from PostgreSQL at " + s.SwitchedAt.Format(time.RFC3339)})
@@ -52,7 +52,7 @@ func showBroker(t table.Writer, s carriers.BrokerStatus, undecided bool) {
 	showLogConsumers(t, s.Consumers)
 }
 
-func showLogConsumers(t table.Writer, consumers []carriers.LogConsumer) {
+func showLogConsumers(t table.Writer, consumers []switchover.LogConsumer) {
 	for _, c := range consumers {
 		state := "read by " + c.Reader
 		if c.Reader == "" {
@@ -87,7 +87,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 		ValidArgs: []string{"kafka"},
 	}
 	change := c.defineChange(cmd)
-	var wanted carriers.KafkaSwitchConfig
+	var wanted switchover.KafkaSwitchConfig
 	cmd.Flags().DurationVar(&wanted.Timeout, "timeout", 30*time.Second, "how long to wait for the consumers")
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
 		if err := checkBrokerSwitch(args[0], wanted.Timeout); err != nil {
@@ -108,7 +108,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 					return err
 				}
 			}
-			return c.reportBrokerSwitch(carriers.SwitchToKafka(ctx, db, wanted, *change.by))
+			return c.reportBrokerSwitch(switchover.SwitchToKafka(ctx, db, wanted, *change.by))
 		})
 	})
 	command.OutputFlags(cmd)
@@ -121,7 +121,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 
 func checkBrokerSwitch(to string, timeout time.Duration) error {
 	switch word := usertext.Word(to); {
-	case word == carriers.BrokerPostgres:
+	case word == switchover.BrokerPostgres:
 		return errors.New("there is no switch to postgres, because consumers would lose the events that only Kafka has. " +
 			"A database that has never sent an event needs no switch: start your program with PostgreSQL as its broker")
 	case word != "kafka":
@@ -132,10 +132,10 @@ func checkBrokerSwitch(to string, timeout time.Duration) error {
 	return nil
 }
 
-func (c Commands) reportBrokerSwitch(s carriers.KafkaSwitched, err error) error {
+func (c Commands) reportBrokerSwitch(s switchover.KafkaSwitched, err error) error {
 	outcome := "switched from PostgreSQL to Kafka"
 	switch {
-	case errors.Is(err, carriers.ErrBrokerStays):
+	case errors.Is(err, switchover.ErrBrokerStays):
 		outcome = "stays PostgreSQL"
 	case err != nil:
 		return err

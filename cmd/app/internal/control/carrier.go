@@ -14,6 +14,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
@@ -72,7 +73,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 		ValidArgs: []string{carriers.Debezium, carriers.Relay},
 	}
 	change := c.defineChange(cmd)
-	var wanted carriers.SwitchConfig
+	var wanted switchover.SwitchConfig
 	cmd.Flags().StringVar(&wanted.Publication, "publication", "", "the connector's publication.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().StringVar(&wanted.Slot, "slot", "", "the connector's slot.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().DurationVar(&wanted.Timeout, "timeout", time.Minute, "how long to wait for open transactions")
@@ -86,7 +87,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 			if err := completeSwitch(ctx, &wanted, settings); err != nil {
 				return err
 			}
-			return c.reportSwitch(carriers.Switch(ctx, db, wanted, *change.by))
+			return c.reportSwitch(switchover.Switch(ctx, db, wanted, *change.by))
 		})
 	})
 	command.OutputFlags(cmd)
@@ -97,7 +98,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 }
 
 // completeSwitch adds the settings to the flags.
-func completeSwitch(ctx context.Context, wanted *carriers.SwitchConfig, settings config.Config) (err error) {
+func completeSwitch(ctx context.Context, wanted *switchover.SwitchConfig, settings config.Config) (err error) {
 	wanted.Schema, wanted.Partitioner = settings.Schema, kafka.Partitioner(settings.Kafka.Partitioner)
 	if wanted.To == carriers.Relay {
 		return command.Usage(wanted.Validate())
@@ -111,8 +112,8 @@ func completeSwitch(ctx context.Context, wanted *carriers.SwitchConfig, settings
 	return command.ReachBrokers(ctx, wanted.Kafka)
 }
 
-func (c Commands) reportSwitch(s carriers.Switched, err error) error {
-	if err != nil && !errors.Is(err, carriers.ErrObstacles) && !s.Changed {
+func (c Commands) reportSwitch(s switchover.Switched, err error) error {
+	if err != nil && !errors.Is(err, switchover.ErrObstacles) && !s.Changed {
 		return err
 	}
 	switch {
@@ -124,7 +125,7 @@ func (c Commands) reportSwitch(s carriers.Switched, err error) error {
 	return errors.Join(err, c.Document(s, func(t table.Writer) { showSwitch(t, s) }))
 }
 
-func showSwitch(t table.Writer, s carriers.Switched) {
+func showSwitch(t table.Writer, s switchover.Switched) {
 	outcome := "switched from " + s.From + " to " + s.To
 	switch {
 	case !s.Changed:

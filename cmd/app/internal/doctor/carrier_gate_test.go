@@ -11,6 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -24,7 +25,7 @@ func TestWhatDebeziumCannotGuaranteeIsNamed(t *testing.T) {
 	p := newPatientOn(t, db, dsn)
 	p.execute("insert into millrace.outbox_topic (topic, partitions) values ($1, 2), ('deleted', 1)", p.topic)
 	require.NotContains(t, p.examine(), "carrier.partitions")
-	_, err := carriers.Switch(t.Context(), db, carriers.SwitchConfig{To: carriers.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}},
+	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: carriers.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}},
 		inbox.By{Actor: "operator", Reason: "test"})
 	require.NoError(t, err)
 	says := func(name string, status doctor.Status, text string) {

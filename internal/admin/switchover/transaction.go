@@ -1,4 +1,4 @@
-package carriers
+package switchover
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
@@ -84,7 +85,7 @@ func (s *steps) execute(ctx context.Context, tx *sql.Tx, statements ...statement
 }
 
 func (s *steps) readWaiting(ctx context.Context, db postgres.Querier) (w waiting, err error) {
-	err = scanJSON(postgres.QueryRow(ctx, db, s.query(unsettledSQL+waitingSQL)), &w)
+	err = carriers.ScanJSON(postgres.QueryRow(ctx, db, s.query(carriers.UnsettledSQL+waitingSQL)), &w)
 	return w, err
 }
 

@@ -1,4 +1,4 @@
-package carriers
+package switchover
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/format/prose"
@@ -39,7 +40,7 @@ func (s *kafkaSwitching) survey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	topics, err := postgres.Collect(ctx, s.db, func(topic *string) []any { return []any{topic} }, s.query(unsettledSQL+brokerTopicsSQL), string(ends))
+	topics, err := postgres.Collect(ctx, s.db, func(topic *string) []any { return []any{topic} }, s.query(carriers.UnsettledSQL+brokerTopicsSQL), string(ends))
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (s *kafkaSwitching) describeTopics(ctx context.Context, names []string) err
 		return err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, carriers.ListTimeout)
 	defer cancel()
 	admin := ask.Kafka(client)
 	for _, name := range names { // one by one, because a single denied topic fails a whole request

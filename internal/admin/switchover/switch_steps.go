@@ -1,4 +1,4 @@
-package carriers
+package switchover
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -62,7 +63,7 @@ func (s *switching) preparePublication(ctx context.Context, tx *sql.Tx) error {
 	if err != nil || f.Carries() {
 		return err
 	}
-	if err := s.refuse(f.obstacles()); err != nil {
+	if err := s.refuse(factObstacles(f)); err != nil {
 		return err
 	}
 	return s.execute(ctx, tx,
@@ -77,7 +78,7 @@ func (s *switching) prepareSlot(ctx context.Context, create string) (missing boo
 		switch {
 		case err != nil, f.Carries(), f.SlotWorks() && !f.SlotBehind:
 			return err
-		case f.SlotState == SlotActive:
+		case f.SlotState == carriers.SlotActive:
 			return errConnectorBehind
 		}
 		missing = true
@@ -122,7 +123,7 @@ func (s *switching) open(ctx context.Context, tx *sql.Tx) error {
 		return err
 	}
 	return s.execute(ctx, tx,
-		stmt(publishSQL, true), stmt(unsettledSQL+handOverSQL), stmt(refuseSchedulesSQL), s.record(f))
+		stmt(publishSQL, true), stmt(carriers.UnsettledSQL+handOverSQL), stmt(refuseSchedulesSQL), s.record(f))
 }
 
 // close gives the outbox to the relays. They send every event without a receipt in order, so it does not matter how far the
@@ -135,7 +136,7 @@ func (s *switching) close(ctx context.Context, tx *sql.Tx) error {
 	return s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL), stmt(publishSQL, false), stmt(allowSchedulesSQL), s.record(f))
 }
 
-func (s *switching) record(f Facts) statement {
+func (s *switching) record(f carriers.Facts) statement {
 	return stmt(recordSQL, s.To, f.Carrier, s.by.Actor, s.by.Reason, s.result.Unsent)
 }
 
@@ -148,17 +149,17 @@ func (s *switching) dropSlot(ctx context.Context, tx *sql.Tx) error {
 }
 
 // lockAll is lock, after it has locked out the writers. So each transaction has its events on one side of the switch.
-func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (Facts, error) {
+func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (carriers.Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockWritersSQL)); err != nil {
-		return Facts{}, err
+		return carriers.Facts{}, err
 	}
 	return s.lock(ctx, tx)
 }
 
 // lock keeps other switches out until the transaction ends, and returns the facts.
-func (s *switching) lock(ctx context.Context, tx *sql.Tx) (Facts, error) {
+func (s *switching) lock(ctx context.Context, tx *sql.Tx) (carriers.Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockCarrierSQL)); err != nil {
-		return Facts{}, err
+		return carriers.Facts{}, err
 	}
 	return s.facts(ctx, tx)
 }

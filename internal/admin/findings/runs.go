@@ -1,4 +1,4 @@
-package reconciliation
+package findings
 
 import (
 	"context"
@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
-
-// MaxPage is the largest number of findings or runs that one call returns.
-const MaxPage = 1000
 
 // Summary is one run in a listing.
 type Summary struct {
@@ -31,8 +29,8 @@ var runsSQL string
 
 // Runs returns the newest runs, the newest first, at most limit (1 to MaxPage).
 func (s Store) Runs(ctx context.Context, limit int) ([]Summary, error) {
-	if limit < 1 || limit > MaxPage {
-		return nil, fmt.Errorf("ledger: runs: limit %d is not between 1 and %d", limit, MaxPage)
+	if limit < 1 || limit > reconciliation.MaxPage {
+		return nil, fmt.Errorf("ledger: runs: limit %d is not between 1 and %d", limit, reconciliation.MaxPage)
 	}
 	list, err := postgres.Collect(ctx, s.db, func(r *Summary) []any {
 		return []any{&r.ID, &r.State, &r.Watermark, &r.Since, &r.Balanced, &r.Anomalies, &r.Error, &r.Driven, &r.CreatedAt, &r.UpdatedAt}

@@ -1,4 +1,4 @@
-package carriers
+package switchover
 
 import (
 	"cmp"

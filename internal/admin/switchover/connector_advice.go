@@ -1,4 +1,4 @@
-package carriers
+package switchover
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
@@ -26,15 +27,10 @@ const (
 	topicMessageBytes   = producerRequestSize + 12
 )
 
-// DeleteOffsets is the step that makes the connector continue where its slot is. Kafka Connect stores a position in the WAL, which
-// means nothing for another slot or a restored database. Debezium refuses a position before its slot, but trusts one that is ahead,
-// and skips all events up to it. The heartbeat in connector.properties stops that only while the position lies past the end of the WAL.
-const DeleteOffsets = "delete its offsets (Kafka Connect: DELETE /connectors/NAME/offsets)"
-
 // adviseStart says how to connect the connector to its slot.
 func (s *switching) adviseStart() {
 	s.result.Remains = append(s.result.Remains,
-		"if the connector has run before, stop it and "+DeleteOffsets,
+		"if the connector has run before, stop it and "+carriers.DeleteOffsets,
 		fmt.Sprintf("start the connector on publication %s and slot %s", s.result.Publication, s.result.Slot))
 }
 
@@ -82,7 +78,7 @@ func (s *switching) sizeLimits(ctx context.Context, topics []string) (limits []s
 		return nil, err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := context.WithTimeout(ctx, carriers.ListTimeout)
 	defer cancel()
 	described, err := ask.Kafka(client).DescribeTopicConfigs(ctx, topics...)
 	if err != nil {

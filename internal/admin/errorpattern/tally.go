@@ -1,9 +1,12 @@
-package errortext
+// Package errorpattern merges the errors of many events into patterns, which an operator can count and select by.
+package errorpattern
 
 import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/millrace-go/millrace/internal/consumer/errortext"
 )
 
 const (
@@ -40,7 +43,7 @@ const mark = "\x00"
 
 // Add counts a text.
 func (t *Tally) Add(text string) {
-	t.split(strings.ReplaceAll(text, mark, Any))
+	t.split(strings.ReplaceAll(text, mark, errortext.Any))
 	w := t.wordings[string(t.key)]
 	if w == nil {
 		if t.wordings == nil {
@@ -153,7 +156,7 @@ func (t *Tally) Patterns() map[string]int64 {
 		for values, n := range w.merged(kept) {
 			var b strings.Builder
 			for i, s := range w.slots {
-				value := Any
+				value := errortext.Any
 				if len(s.values) == 1 {
 					value = s.values[0]
 				} else if at := slices.Index(kept, i); at >= 0 {

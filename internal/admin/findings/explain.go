@@ -1,4 +1,4 @@
-package reconciliation
+package findings
 
 import (
 	"cmp"
@@ -7,19 +7,16 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/reconciliation"
+	"github.com/millrace-go/millrace/ledger"
 )
 
-var (
-	//go:embed sql/explain.sql
-	explainSQL string
-	//go:embed sql/history_lock.sql
-	historyLockSQL string
-)
+//go:embed sql/explain.sql
+var explainSQL string
 
 // Explain records the reason for a finding that has not ended. The newest run and later runs stop counting the finding as open. The
 // audit entry is written in the same statement. A second call replaces the reason. Explain returns ErrNotFound if there is no such
@@ -108,11 +105,11 @@ func (s Store) explain(ctx context.Context, request ExplainRequest, subject *str
 }
 
 func (s Store) storeExplanations(ctx context.Context, request ExplainRequest, subject *string) (n int64, err error) {
-	if request.Kind == kindPeerUnreachable {
+	if request.Kind == ledger.KindPeerUnreachable {
 		return 0, errors.New("a run without the peer's answer cannot balance: make the peer reachable, or retire it")
 	}
 	err = postgres.Tx{}.Run(ctx, s.db, func(tx *sql.Tx) error {
-		if err := s.LockHistory(ctx, tx); err != nil {
+		if err := reconciliation.LockHistory(ctx, tx, s.schema); err != nil {
 			return err
 		}
 		var runID string
@@ -121,11 +118,11 @@ func (s Store) storeExplanations(ctx context.Context, request ExplainRequest, su
 		case err != nil:
 			return err
 		case request.Expect != nil && *request.Expect != n && !request.DryRun:
-			return fmt.Errorf("%w: %d findings, not %d", errUnexpectedCount, n, *request.Expect)
+			return fmt.Errorf("%w: %d findings, not %d", confirmation.ErrChanged, n, *request.Expect)
 		case request.ExpectRunID != "" && request.ExpectRunID != runID:
-			return fmt.Errorf("%w: run %s is no longer the newest", errUnexpectedCount, request.ExpectRunID)
+			return fmt.Errorf("%w: run %s is no longer the newest", confirmation.ErrChanged, request.ExpectRunID)
 		case n == 0:
-			return ErrNotFound
+			return reconciliation.ErrNotFound
 		}
 		return nil
 	})
@@ -134,11 +131,3 @@ func (s Store) storeExplanations(ctx context.Context, request ExplainRequest, su
 	}
 	return n, nil
 }
-
-// LockHistory makes explanations and the end of a run wait for each other.
-func (s Store) LockHistory(ctx context.Context, tx *sql.Tx) error {
-	_, err := tx.ExecContext(ctx, s.query(postgres.Tx{Idle: time.Minute}.In(historyLockSQL)))
-	return err
-}
-
-var errUnexpectedCount = sentinel.New(sentinel.UnexpectedCount, "unexpected number of events")
