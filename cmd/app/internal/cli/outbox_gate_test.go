@@ -189,7 +189,7 @@ func TestOutboxChangesAreAskedForAndAudited(t *testing.T) {
 		return c
 	}
 	dry := do(0, "outbox", "retry", "head", "--dry-run", "--json")
-	require.ElementsMatch(t, slices.Concat([]string{"action", "count", "dry_run", "failed", "skipped"},
+	require.ElementsMatch(t, slices.Concat([]string{"action", "confirm", "count", "dry_run", "failed", "skipped"},
 		under("events[].", "differences[].after", "differences[].before", "differences[].field", "differences", "error", "event_id", "state")), dry.names(t))
 	require.Equal(t, report{Count: 1}, changed(dry))
 	require.Equal(t, "quarantined", parkedState(t, db, "head"))

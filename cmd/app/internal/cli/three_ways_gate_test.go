@@ -43,7 +43,7 @@ const changedRows = `select concat_ws(E'\n',
 	(select string_agg(concat_ws(' ', event_id, state, blocks, attempts, owner, topic_override), E'\n' order by event_id) from millrace.outbox_parked),
 	(select string_agg(concat_ws(' ', consumer, actor, reason), E'\n') from millrace.inbox_pause),
 	(select string_agg(concat_ws(' ', topic, actor, reason), E'\n') from millrace.outbox_pause),
-	(select string_agg(concat_ws(' ', state, actor, reason, selection), E'\n') from millrace.replay),
+	(select string_agg(concat_ws(' ', state, actor, reason, filter), E'\n') from millrace.replay),
 	(select string_agg(event_id, ' ' order by event_id) from millrace.ledger_resend),
 	(select string_agg(line, E'\n' order by line) from (select concat_ws(' ', 'audit:', actor, action, subject, reason, detail) from millrace.audit) a (line)))`
 
