@@ -18,7 +18,7 @@ var roomForLocksSQL string
 
 // create applies all migrations to a schema that has none, and reports whether it has done so.
 //
-// The transaction keeps a lock on each object that it creates. A dozen of them at once, as in parallel tests, would fill the lock
+// The transaction keeps a lock on each object that it creates. Many of them at once, as in parallel tests, would fill the lock
 // table of a default server, and fail everybody's statements. So without room, create leaves the migrations to be applied one by one.
 func (m *migrator) create(ctx context.Context, tx *sql.Tx) (bool, error) {
 	for _, condition := range []string{announceSQL, roomForLocksSQL} { // in this order, so that of two callers, one counts both

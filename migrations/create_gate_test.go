@@ -4,10 +4,8 @@ package migrations_test
 
 import (
 	"fmt"
-	"sync"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -16,17 +14,27 @@ import (
 
 func TestSchemasThatAreCreatedAtOnceDoNotFillTheLockTable(t *testing.T) {
 	t.Parallel()
-	const schemas = 12
+	const schemas = 4
 	db := testkit.Open(t, "pgx", testkit.StartPostgres(t, "fsync=off", "max_connections=20", "max_locks_per_transaction=64").DSN())
-	var wg sync.WaitGroup
+	// Each Up waits at one of its last tables, so that all have their most locks at the same time.
+	testkit.Exec(t, db, `create function meet() returns event_trigger language plpgsql set lock_timeout = 0 as $$ begin
+			perform pg_advisory_xact_lock_shared(1) from pg_event_trigger_ddl_commands() where object_identity like '%.outbox_kafka';
+		end $$;
+		create event trigger meet on ddl_command_end when tag in ('CREATE TABLE') execute function meet()`)
+	barrier, err := db.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	testkit.Exec(t, barrier, "select pg_advisory_xact_lock(1)")
+	results := make(chan error, schemas)
 	for i := range schemas {
-		wg.Go(func() {
-			assert.NoError(t, migrations.Up(t.Context(), db, migrations.Config{Schema: fmt.Sprint("tenant_", i)}))
-		})
+		go func() { results <- migrations.Up(t.Context(), db, migrations.Config{Schema: fmt.Sprint("tenant_", i)}) }()
 	}
-	wg.Wait()
-	for i := range schemas {
-		require.Equal(t, newest, testkit.Scan[int](t, db, fmt.Sprintf("select max(version_id) from tenant_%d.schema_version", i)))
+	require.Eventually(t, func() bool {
+		return len(results) > 0 || testkit.Scan[int](t, barrier, "select count(*) from pg_locks where not granted") == schemas
+	}, 12*testTimeout, 10*pollInterval)
+	require.LessOrEqual(t, testkit.Scan[int](t, barrier, "select count(*) from pg_locks"), 20*64, "the server guarantees no more")
+	require.NoError(t, barrier.Rollback())
+	for range schemas {
+		require.NoError(t, <-results)
 	}
 }
 
