@@ -136,7 +136,10 @@ func eachChange() map[string]threeWays {
 		"cancel job": {command: "jobs cancel JOB", path: "job-cancel?id=JOB", prepare: replaying,
 			inGo: previewed(func(o *operated) admin.Change[admin.Job] { return o.client.CancelJob(o.job) })},
 		"refill": {command: "reconcile rebuild --consumer new --topic JOB", prepare: (*operated).loseAnEvent,
-			meanwhile: `update millrace.outbox set event_id = 'unseen' where event_id = 'lost'`,
+			meanwhile: `with gone as (delete from millrace.outbox where event_id = 'lost' returning topic),
+				e as (insert into millrace.outbox (event_id, topic) select 'unseen', topic from gone returning shard, position)
+				insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
+				select shard, position >> 10, array[position], '{0}', '{1001}', '{1}', 1 from e`,
 			inGo: previewed(func(o *operated) admin.Change[admin.RefillReport] {
 				return o.client.Refill(admin.RefillRequest{Consumer: "new", Topic: o.job, New: true})
 			})},
@@ -274,13 +277,13 @@ func (o *operated) post(path, form string) *httptest.ResponseRecorder {
 	return response
 }
 
-// rows leaves out the names that differ between databases.
+// rows leaves out the names and times that differ between databases.
 func (o *operated) rows() string {
 	rows := testkit.Scan[string](o, o.db, changedRows)
 	if o.job != "" {
 		rows = strings.ReplaceAll(rows, o.job, "JOB")
 	}
-	return regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|\d+:\d+:[\d,]*`).ReplaceAllString(rows, "ID")
+	return regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|\d{4}-\d\d-\d\dT[\d:.+]+|\d+:\d+:[\d,]*`).ReplaceAllString(rows, "ID")
 }
 
 // releaseAll drives the replay until it has released its events, as the console does by itself.
