@@ -33,10 +33,10 @@ package retention
 //
 // Each path that hands an event to a consumer again asks package offsets whether the event's inbox row may have been deleted. If it may:
 //
-//   - A refill or rebuild, from outbox or archive, adds nothing and returns ErrPurged (ledger/internal/refill/guard.go). The way around
+//   - A refill or rebuild, from outbox or archive, adds nothing and returns ErrPurged (admin/internal/refill/guard.go). The way around
 //     that is another consumer name.
 //   - A repair leaves the event out, unless the operator names it. It asks for each consumer and peer of the topic.
-//     ledger/internal/refill/window.go decides for rows that may go soon, and for unknown services.
+//     admin/internal/refill/window.go decides for rows that may go soon, and for unknown services.
 //   - After a restore, for a group without commits, and for a commit past the end, offsets.State.Start starts after the purge mark. It
 //     logs an error if no mark has the topic's id. A reset of the group overrides that.
 //   - State.Start obeys a reset of the group, and logs an error.

@@ -232,7 +232,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a dry run that discards", what: "dlq discard --dry-run gives the events up",
-		edits:     []edit{{"cmd/app/internal/cli/dlq_change.go", "Expect: expect, DryRun: flags.DryRun}", "Expect: expect}"}},
+		edits:     []edit{{"admin/change.go", "l.do(ctx, nil, previewer(), true)", "l.do(ctx, nil, previewer(), false)"}},
 		scenarios: []scenario{in("./cmd/app/internal/cli", "TestDeadLettersAreCorrectedDiscardedAssignedAndExported")},
 	},
 	{
