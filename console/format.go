@@ -24,8 +24,7 @@ var functions = template.FuncMap{
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
 	"words": words, "tick": tick, "isText": postgres.IsText,
 	"plain": plain, "sentence": sentence, "afterState": afterState,
-	"unixLines": func(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") },
-	"list":      func(values ...string) []string { return values },
+	"list": func(values ...string) []string { return values },
 }
 
 // link returns a relative address. The pairs are keys and values of its query, and an empty value removes its key.
@@ -115,6 +114,11 @@ func visible(text string) string {
 
 // maxShown is how many bytes of a payload a page shows.
 const maxShown = 64 << 10
+
+// shownPayload returns the beginning of a payload as text.
+func shownPayload(payload []byte) string {
+	return visible(string(indented(payload[:min(len(payload), maxShown)])))
+}
 
 // indented returns JSON with indentation, and any other payload unchanged.
 func indented(payload []byte) []byte {

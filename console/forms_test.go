@@ -18,7 +18,7 @@ func TestAnEditAfterThePreviewGetsAPreviewOfItsOwn(t *testing.T) {
 	s.exec("update millrace.inbox set payload = 'price=1' where state = 'dead'")
 	const path = "dlq-correct?consumer=billing&event=e00000010"
 	preview := s.expect(http.StatusOK, path, "payload=price%3D2&version=9")
-	require.Regexp(t, `id="published".*price=2`, preview)
+	require.Regexp(t, `(?s)id="original".*price=1.*id="published".*price=2`, preview)
 
 	const edited = "&payload=price%3D3&version=9"
 	s.expect(http.StatusOK, path, confirmation(preview)+edited+"&again=1")

@@ -104,7 +104,11 @@ main.addEventListener("submit", (event) => {
   confirmed = true;
 });
 // A browser can bring a page back as it was left, with events that are gone and with filters that its list does not have.
-addEventListener("pageshow", ({ persisted }) => { if (persisted) location.reload(); });
+addEventListener("pageshow", ({ persisted }) => {
+  if (!persisted) return;
+  main.inert = true;
+  location.reload();
+});
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input, textarea, select")) return;
   event.preventDefault();

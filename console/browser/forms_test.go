@@ -136,6 +136,7 @@ func TestFormListAndActionAgreeAfterBack(t *testing.T) {
 	s.back()
 	s.lacks("[name=tick]")
 	s.back()
+	s.see("td", "Dollar")
 	require.Len(t, s.page.MustElements("[name=tick]"), 1)
 }
 

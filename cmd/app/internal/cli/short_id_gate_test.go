@@ -36,6 +36,7 @@ func TestCommandsThatShowAnEventTakeAShortID(t *testing.T) {
 	do := operate(t, testkit.As(t, shortIDFixture(t), migrations.Operator))
 	for _, show := range [][2]string{{"dlq", "show"}, {"outbox", "show"}, {"event", "trace"}} {
 		assert.Equal(t, do(0, show[0], show[1], "aaaaaaaa"+uuidTail, "--json").stdout, do(0, show[0], show[1], "aaaaaaaa", "--json").stdout)
+		assert.Contains(t, do(0, show[0], show[1], "aaaaaaaa").stderr, "It is the start of")
 		assert.Contains(t, do(5, show[0], show[1], "dddddddd").stderr, "several event ids")
 		do(5, show[0], show[1], "aaaaaaa")
 	}
