@@ -27,26 +27,36 @@ type timersPage struct {
 
 // timers lists all timers and series.
 func (c *console) timers(ctx context.Context, p *page) (err error) {
-	var f timers.Filter
-	if after := p.filter("after"); after != "" && json.Unmarshal([]byte(after), &f.After) != nil {
+	var place timers.Place
+	if after := p.filter("after"); after != "" && json.Unmarshal([]byte(after), &place) != nil {
 		return errBadPlace
 	}
 	p.Data, err = shared(ctx, c, p, "timers "+p.filter("after"), briefly, func(ctx context.Context) (v timersPage, err error) {
-		if v.Timers, err = timers.List(ctx, c.db, c.config.Schema, f, pageRows+1); err != nil {
+		if v.Timers, err = c.listTimers(ctx, place, pageRows+1); err != nil {
 			return v, err
 		}
 		var more bool
 		if v.Timers, more = firstPage(v.Timers); more {
-			place, err := json.Marshal(v.Timers[pageRows-1].Place())
+			last, err := json.Marshal(v.Timers[pageRows-1].Place())
 			if err != nil {
 				return v, err
 			}
-			v.Next = link("timers", "after", string(place))
+			v.Next = link("timers", "after", string(last))
 		}
 		v.Series, err = timers.ListSeries(ctx, c.db, c.config.Schema, timers.Filter{}, maxSeries)
 		return v, err
 	})
 	return err
+}
+
+// listTimers reads in the order of the indexes, whatever the statistics say.
+func (c *console) listTimers(ctx context.Context, after timers.Place, limit int) (list []timers.Timer, err error) {
+	err = c.read(ctx, func(r *reader) {
+		if r.Err == nil {
+			list, r.Err = timers.List(ctx, r.Tx, r.Schema, timers.Filter{After: after}, limit)
+		}
+	})
+	return list, err
 }
 
 // foundTimers is the part of a search's page that has timers.
