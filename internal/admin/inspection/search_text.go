@@ -21,7 +21,7 @@ import (
 )
 
 // hasTextSQL is the term {{has_text COLUMN}}: the column contains the text that payload_text.sql has stored.
-const hasTextSQL = `(case when ${1} like (select decode(current_setting('millrace.parts'), 'hex'))
+const hasTextSQL = `(case when ${1} like (select decode(current_setting('millrace.contains'), 'hex'))
   then (select current_setting('millrace.patterns') = '') or encode(${1}, 'escape') ~ all(array(
        select convert_from(decode(pattern, 'hex'), 'UTF8') from unnest(string_to_array(current_setting('millrace.patterns'), ',')) pattern))
   else false end)`
