@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -82,15 +83,8 @@ func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if err := errors.Join(outboxErr, inboxErr); err != nil {
 		return nil, err
 	}
-	all = append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox)
-	if p.config.Broker == Postgres {
-		cursors, err := metrics.NewCursorCollector(p.db, metrics.CursorConfig{Schema: p.config.Schema})
-		return append(all, cursors), err
-	}
-	if p.kafkaMetrics, err = metrics.NewKafkaCollector(p.db, metrics.KafkaConfig{Schema: p.config.Schema, Connection: p.config.Connection}); err != nil {
-		return nil, err
-	}
-	return append(all, p.kafkaMetrics), nil
+	ofBroker, err := p.broker.collectors()
+	return slices.Concat(all, []prometheus.Collector{metrics.NewRelayCollector(p.RelayStats), outbox, inbox}, ofBroker), err
 }
 
 func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
@@ -104,6 +98,10 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	if p.broker.ready(ctx) != nil {
+		http.Error(w, "the broker is unreachable", http.StatusServiceUnavailable)
+		return
+	}
 	full, err := p.probe.Ask(ctx, p.db, func(ctx context.Context, conn *sql.Conn) error { return p.setup.Ask(ctx, conn) })
 	switch fault := p.setup.Fault(); {
 	case fault != nil && err == nil:
@@ -115,13 +113,4 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, "PostgreSQL is unreachable", http.StatusServiceUnavailable)
 	}
-}
-
-func (p *Pipeline) closeMetrics() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.kafkaMetrics == nil {
-		return nil
-	}
-	return p.kafkaMetrics.Close()
 }

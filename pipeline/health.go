@@ -76,6 +76,8 @@ func (p *Pipeline) Health(ctx context.Context) error {
 			}
 		})
 	}
+	var ofBroker error
+	asking.Go(func() { ofBroker = p.broker.ready(ctx) })
 	shared := p.router.Health(ctx)
 	asking.Wait()
 	if isClosed(shared) {
@@ -84,7 +86,7 @@ func (p *Pipeline) Health(ctx context.Context) error {
 	if open := p.RelayStats().Unanswered; open >= maxStandstill {
 		errs = append(errs, fmt.Errorf("a send of the relay has had no answer for %s", open.Round(time.Second)))
 	}
-	if err := errors.Join(errors.Unwrap(shared), errors.Join(errs...)); err != nil {
+	if err := errors.Join(errors.Unwrap(shared), ofBroker, errors.Join(errs...)); err != nil {
 		return fmt.Errorf("pipeline: %w", err)
 	}
 	return nil

@@ -1,20 +1,56 @@
 package pipeline
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/process/loop"
+	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/retention"
 	"github.com/millrace-go/millrace/router"
 )
 
-// onKafka completes the router's settings for Kafka as the broker.
-func (p *Pipeline) onKafka(config *router.Config) (err error) {
+// kafkaBroker is Kafka, through package kafka.
+type kafkaBroker struct {
+	p       *Pipeline
+	metrics atomic.Pointer[metrics.KafkaCollector] // nil before Endpoints
+}
+
+func (*kafkaBroker) traits() traits { return traits{name: "kafka", partitions: true} }
+
+func (*kafkaBroker) validate(c Config) error {
+	switch {
+	case c.Broker != "":
+		return fmt.Errorf("Broker: %q is unknown: use pipeline.Postgres, or leave it empty for Kafka or a Transport", c.Broker)
+	case len(c.Connection.Brokers) == 0:
+		return errors.New("Brokers: missing: list Kafka's addresses, set Broker to pipeline.Postgres, or set Transport for another broker")
+	}
+	var errs []error
+	if err := c.Publisher.Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("Publisher: %w", err))
+	}
+	if err := sizedFor(c.Subscriber, c.Batch, 0).Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("Subscriber: %w", err))
+	}
+	return errors.Join(errs...)
+}
+
+func (b *kafkaBroker) attach(p *Pipeline, config *router.Config) (err error) {
+	b.p = p
 	if config.Tracer != nil {
 		config.Tracer = kafkaTracer{config.Tracer}
 	}
@@ -50,9 +86,9 @@ func (p *Pipeline) composeReceipts(relay *outbox.SubscriberConfig) error {
 	return err
 }
 
-// kafkaSource returns a member of the consumer's group. The caller holds mu.
-func (p *Pipeline) kafkaSource(consumer string) (source, error) {
-	config, before := p.adding, p.adding.OnLost
+// source returns a member of the consumer's group.
+func (b *kafkaBroker) source(consumer string, own subscriberConfig) (source, error) {
+	p, config, before := b.p, own.SubscriberConfig, own.OnLost
 	config.ConsumerGroup = consumer
 	config.OnLost = func(lost kafka.Lost) {
 		if before != nil {
@@ -69,10 +105,86 @@ func (p *Pipeline) kafkaSource(consumer string) (source, error) {
 	return source{subscriber, subscriber.Stats}, err
 }
 
+func (b *kafkaBroker) listeners() (message.Subscriber, error) {
+	shared := b.p.config.Subscriber
+	return kafka.NewSubscriber(kafka.SubscriberConfig{
+		Connection: shared.Connection, Unmarshaler: shared.Unmarshaler,
+		MetadataMaxAge: shared.MetadataMaxAge, CloseTimeout: shared.CloseTimeout, StartAt: time.Now(),
+	}, b.p.logger)
+}
+
+func (b *kafkaBroker) upkeep(reconciliation *ledger.Config, cleaner *retention.Config) {
+	facts := brokerFacts{b.p.config.Connection, b.p.logger}
+	if len(reconciliation.Connection.Brokers) == 0 {
+		reconciliation.Connection = facts.connection
+	}
+	if cleaner.Committed == nil {
+		cleaner.Committed = facts.committed
+	}
+	if cleaner.UnreadSince == nil {
+		cleaner.UnreadSince = facts.unreadSince
+	}
+	if cleaner.Retained == nil {
+		cleaner.Retained = facts.retained
+	}
+}
+
+func (b *kafkaBroker) collectors() ([]prometheus.Collector, error) {
+	collector, err := metrics.NewKafkaCollector(b.p.db, metrics.KafkaConfig{Schema: b.p.config.Schema, Connection: b.p.config.Connection})
+	if err != nil {
+		return nil, err
+	}
+	b.metrics.Store(collector)
+	return []prometheus.Collector{collector}, nil
+}
+
+// ready never fails, because a service can take requests while Kafka is down. Health reports the outage.
+func (*kafkaBroker) ready(context.Context) error { return nil }
+
+func (b *kafkaBroker) close() error {
+	if collector := b.metrics.Load(); collector != nil {
+		return collector.Close()
+	}
+	return nil
+}
+
 // kafkaTracer names the broker in every step, also in writes and replays, which cannot know it.
 type kafkaTracer struct{ event.Tracer }
 
 func (t kafkaTracer) StartStep(step event.Step, msg *message.Message) func(event.StepResult) {
 	step.System = "kafka"
 	return t.Tracer.StartStep(step, msg)
+}
+
+// brokerFacts answers the cleaner's questions to Kafka. They are rare, so no client stays open between them.
+type brokerFacts struct {
+	connection kafka.Connection
+	logger     watermill.LoggerAdapter
+}
+
+func (b brokerFacts) committed(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	return topicinfo.NextOffsets(ctx, client, consumer, topic)
+}
+
+func (b brokerFacts) unreadSince(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return time.Time{}, err
+	}
+	defer client.Close()
+	return topicinfo.UnreadSince(ctx, client, topic, committed)
+}
+
+func (b brokerFacts) retained(ctx context.Context, topic string) (time.Duration, error) {
+	client, err := b.connection.NewClient(b.logger)
+	if err != nil {
+		return 0, err
+	}
+	defer client.Close()
+	return topicinfo.Retained(ctx, client, topic)
 }

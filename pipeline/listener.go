@@ -3,15 +3,10 @@ package pipeline
 import (
 	"errors"
 	"fmt"
-	"time"
-
-	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/delivery/listening"
 	"github.com/millrace-go/millrace/internal/delivery/route"
-	"github.com/millrace-go/millrace/kafka"
-	"github.com/millrace-go/millrace/outbox/pgbroker"
 )
 
 // Listen adds listeners, which get their events in every replica: see handlers.Listener for what they do not promise. Call it
@@ -36,7 +31,7 @@ func (p *Pipeline) Listen(listeners ...handlers.Listener) error {
 	if err != nil {
 		return fmt.Errorf("pipeline: %w", err)
 	}
-	subscriber, err := p.listenersSubscriber()
+	subscriber, err := p.broker.listeners()
 	if err != nil {
 		return fmt.Errorf("pipeline: %w", err)
 	}
@@ -44,15 +39,4 @@ func (p *Pipeline) Listen(listeners ...handlers.Listener) error {
 		topic.AddTo(p.Router(), subscriber) // the router closes the subscriber, which opens nothing before Run
 	}
 	return nil
-}
-
-func (p *Pipeline) listenersSubscriber() (message.Subscriber, error) {
-	shared := p.config.Subscriber
-	if p.config.Broker == Postgres {
-		return p.log.NewSubscriber(pgbroker.SubscriberConfig{SaveInterval: shared.CommitInterval, CloseTimeout: shared.CloseTimeout})
-	}
-	return kafka.NewSubscriber(kafka.SubscriberConfig{
-		Connection: shared.Connection, Unmarshaler: shared.Unmarshaler,
-		MetadataMaxAge: shared.MetadataMaxAge, CloseTimeout: shared.CloseTimeout, StartAt: time.Now(),
-	}, p.logger)
 }

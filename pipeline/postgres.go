@@ -5,8 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/millrace-go/millrace/kafka"
+	"github.com/millrace-go/millrace/ledger"
+	"github.com/millrace-go/millrace/metrics"
 	"github.com/millrace-go/millrace/outbox/pgbroker"
+	"github.com/millrace-go/millrace/retention"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -17,20 +23,23 @@ type Broker string
 // topic. You can move to Kafka later, but not back: see docs/guides/postgres-alone.md.
 const Postgres Broker = "postgres"
 
-// validatePostgres refuses the settings that would change which events a consumer gets, or what is in them.
-func (c Config) validatePostgres() error {
+// postgresBroker is the outbox's database, through package pgbroker.
+type postgresBroker struct {
+	p   *Pipeline
+	log *pgbroker.Broker
+}
+
+func (*postgresBroker) traits() traits { return traits{name: string(Postgres), inDatabase: true} }
+
+// validate refuses the settings that would change which events a consumer gets, or what is in them.
+func (*postgresBroker) validate(c Config) error {
 	const (
 		asWritten   = "consumers read each event as the outbox has it"
 		noOffsets   = "events have no offsets, and a consumer keeps its place in the database"
 		oneDatabase = "only consumers of this database can read the events"
 	)
 	s := c.Subscriber
-	var errs []error
-	for _, setting := range []struct {
-		name   string
-		set    bool
-		reason string
-	}{
+	errs := []error{refuse("Broker", "Postgres", []refusal{
 		{"Brokers", len(c.Connection.Brokers) > 0, "a pipeline has one broker"},
 		{"Publisher.Marshaler", c.Publisher.Marshaler != nil, asWritten},
 		{"Subscriber.Unmarshaler", s.Unmarshaler != nil, asWritten},
@@ -40,11 +49,7 @@ func (c Config) validatePostgres() error {
 		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, oneDatabase},
 		{"Upkeep.Retention.Peers", len(c.Upkeep.Retention.Peers) > 0, oneDatabase},
 		{"Upkeep.Retention.Readers", len(c.Upkeep.Retention.Readers) > 0, oneDatabase},
-	} {
-		if setting.set {
-			errs = append(errs, fmt.Errorf("%s: remove it or Broker: with Postgres, %s", setting.name, setting.reason))
-		}
-	}
+	}...)}
 	if s.Start != "" && s.Start != kafka.StartOldest && s.Start != kafka.StartNewest {
 		errs = append(errs, fmt.Errorf("Subscriber: Start: %q is neither %q nor %q", s.Start, kafka.StartOldest, kafka.StartNewest))
 	}
@@ -63,21 +68,21 @@ func forPostgres(consumer string, c kafka.SubscriberConfig) pgbroker.SubscriberC
 	}
 }
 
-// onPostgres completes the router's settings for PostgreSQL as the broker.
-func (p *Pipeline) onPostgres(config *router.Config) (err error) {
+func (b *postgresBroker) attach(p *Pipeline, config *router.Config) (err error) {
+	b.p = p
 	relay := p.config.Forwarder.Outbox
-	p.log, err = pgbroker.New(p.db, pgbroker.Config{Schema: p.config.Schema, DirectURL: relay.DirectURL, ReadDirectLogin: relay.ReadDirectLogin}, p.logger)
+	b.log, err = pgbroker.New(p.db, pgbroker.Config{Schema: p.config.Schema, DirectURL: relay.DirectURL, ReadDirectLogin: relay.ReadDirectLogin}, p.logger)
 	if err == nil && !p.config.ConsumeOnly {
-		config.Publisher = p.log.Publisher()
+		config.Publisher = b.log.Publisher()
 	}
 	return err
 }
 
-// postgresSource reports each topic as one partition, so that Health and the metrics serve both brokers. The caller holds mu.
-func (p *Pipeline) postgresSource(consumer string) (source, error) {
-	config := forPostgres(consumer, p.adding)
-	config.MaxInFlight = p.config.Subscriber.MaxInFlight // the default of sizedFor is meant for one of many partitions
-	subscriber, err := p.log.NewSubscriber(config)
+// source reports each topic as one partition, so that Health and the metrics serve both brokers.
+func (b *postgresBroker) source(consumer string, own subscriberConfig) (source, error) {
+	config := forPostgres(consumer, own.SubscriberConfig)
+	config.MaxInFlight = b.p.config.Subscriber.MaxInFlight // the default of sizedFor is meant for one of many partitions
+	subscriber, err := b.log.NewSubscriber(config)
 	return source{subscriber, func(context.Context) (all []kafka.PartitionStats, _ error) {
 		for _, s := range subscriber.Stats() {
 			all = append(all, kafka.PartitionStats{
@@ -88,3 +93,21 @@ func (p *Pipeline) postgresSource(consumer string) (source, error) {
 		return all, nil
 	}}, err
 }
+
+func (b *postgresBroker) listeners() (message.Subscriber, error) {
+	shared := b.p.config.Subscriber
+	return b.log.NewSubscriber(pgbroker.SubscriberConfig{SaveInterval: shared.CommitInterval, CloseTimeout: shared.CloseTimeout})
+}
+
+// upkeep adds nothing, because reconciliation and retention find the log and its cursors in the database.
+func (*postgresBroker) upkeep(*ledger.Config, *retention.Config) {}
+
+func (b *postgresBroker) collectors() ([]prometheus.Collector, error) {
+	cursors, err := metrics.NewCursorCollector(b.p.db, metrics.CursorConfig{Schema: b.p.config.Schema})
+	return []prometheus.Collector{cursors}, err
+}
+
+// ready never fails, because the probes ask the database anyway.
+func (*postgresBroker) ready(context.Context) error { return nil }
+
+func (*postgresBroker) close() error { return nil }

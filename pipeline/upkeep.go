@@ -2,17 +2,12 @@ package pipeline
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/millrace-go/millrace/internal/process/loop"
-	"github.com/millrace-go/millrace/internal/views/topicinfo"
-	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/retention"
 	"github.com/millrace-go/millrace/router"
@@ -59,19 +54,12 @@ func (p *Pipeline) composeUpkeep() error {
 	if p.config.Upkeep.Mode != UpkeepOn {
 		return nil
 	}
-	l, err := ledger.New(p.db, p.config.ledger(), p.logger)
+	reconciliation, config := p.config.Upkeep.Ledger, p.config.cleaner()
+	reconciliation.Schema = p.config.Schema
+	p.broker.upkeep(&reconciliation, &config)
+	l, err := ledger.New(p.db, reconciliation, p.logger)
 	if err != nil {
 		return err
-	}
-	config, brokers := p.config.cleaner(), brokerFacts{p.config.Connection, p.logger}
-	if config.Committed == nil {
-		config.Committed = brokers.committed
-	}
-	if config.UnreadSince == nil {
-		config.UnreadSince = brokers.unreadSince
-	}
-	if config.Retained == nil {
-		config.Retained = brokers.retained
 	}
 	cleaner, err := retention.NewCleaner(p.db, config, p.logger)
 	if err != nil {
@@ -80,15 +68,6 @@ func (p *Pipeline) composeUpkeep() error {
 	schedule := ledger.NewSchedule(l, p.config.Upkeep.Interval, p.logger)
 	p.upkeep = upkeep{loop.Group{schedule, cleaner}, schedule, cleaner}
 	return nil
-}
-
-func (c Config) ledger() ledger.Config {
-	config := c.Upkeep.Ledger
-	config.Schema = c.Schema
-	if len(config.Connection.Brokers) == 0 {
-		config.Connection = c.Connection
-	}
-	return config
 }
 
 func (c Config) cleaner() retention.Config {
@@ -137,37 +116,4 @@ func (p *Pipeline) reconciliationStats() ledger.ScheduleStats {
 		return ledger.ScheduleStats{}
 	}
 	return p.upkeep.schedule.Stats()
-}
-
-// brokerFacts answers the cleaner's questions to Kafka. They are rare, so no client stays open between them.
-type brokerFacts struct {
-	connection kafka.Connection
-	logger     watermill.LoggerAdapter
-}
-
-func (b brokerFacts) committed(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	return topicinfo.NextOffsets(ctx, client, consumer, topic)
-}
-
-func (b brokerFacts) unreadSince(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return time.Time{}, err
-	}
-	defer client.Close()
-	return topicinfo.UnreadSince(ctx, client, topic, committed)
-}
-
-func (b brokerFacts) retained(ctx context.Context, topic string) (time.Duration, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return 0, err
-	}
-	defer client.Close()
-	return topicinfo.Retained(ctx, client, topic)
 }
