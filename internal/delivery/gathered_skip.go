@@ -7,6 +7,7 @@ package delivery
 // a single message through that wait, and slice_skips.go a slice.
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -17,13 +18,48 @@ import (
 // neither logged nor counted as a failure.
 var ErrOutOfOrder = fmt.Errorf("an earlier event of the key must be delivered again: %w", ErrStopping)
 
-// gatherOr records a simple skip together with others. For any other event, it waits for the earlier skips of the key, and then calls alone.
-func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
+// skipBehind is the transport.Aside of a skip that follows a caller's own Aside. A skip has no effect, so it need not wait for that one.
+type skipBehind struct {
+	*gathered
+
+	callers transport.Aside
+}
+
+// asidesBefore returns the key's previous skip, and the latest message of the key that a caller has let step aside. Each is nil unless it
+// still waits for its row.
+func asidesBefore(position *transport.KeyPosition) (skip *gathered, callers transport.Aside) {
+	switch before := position.Before.(type) {
+	case *gathered:
+		return before, nil
+	case skipBehind:
+		return before.gathered, before.callers
+	}
+	return nil, position.Before
+}
+
+// CallersAside returns the latest message of the key that has stepped aside and is no skip, or nil.
+func CallersAside(position *transport.KeyPosition) transport.Aside {
+	_, callers := asidesBefore(position)
+	return callers
+}
+
+// AwaitSkips waits for the earlier skips of the message's key. One of them may turn out to be parked, which must block this message.
+func AwaitSkips(ctx context.Context) error {
+	if position := transport.KeyPositionOf(ctx); position != nil {
+		if before, _ := asidesBefore(position); !before.Await(ctx) {
+			return ErrOutOfOrder
+		}
+	}
+	return nil
+}
+
+// GatherOr records a simple skip together with others. For any other event, it waits for the earlier skips of the key, and then calls alone.
+func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 	position := transport.KeyPositionOf(d.ctx)
 	if position == nil || !c.config.KeyQueues { // only a subscriber with key queues lets a message step aside
 		return alone(d)
 	}
-	before, _ := position.Before.(*gathered) // nil unless the key's previous skip still waits for its row
+	before, callers := asidesBefore(position)
 	eventType, isSimple := c.simpleSkip(d)
 	if isSimple && position.Claim(d.Message) { // Claim asks whether the message may step aside
 		// The shared statement bypasses the Settler, so wait here during a pause or an outage.
@@ -31,12 +67,16 @@ func (c *Consumer) gatherOr(d *Delivery, alone Step) error {
 			return ErrStopping
 		}
 		if m := c.config.Routes.skips.join(d, eventType, before, position.Fetched); m != nil {
-			position.StepAside <- m // the subscriber may now deliver the key's next message
+			var aside transport.Aside = m
+			if callers != nil {
+				aside = skipBehind{m, callers}
+			}
+			position.StepAside <- aside // the subscriber may now deliver the key's next message
 			return c.finishGathered(d, m, before, position.Spare, eventType, alone)
 		}
 	}
-	if !before.Await(d.ctx) {
-		return ErrOutOfOrder
+	if err := AwaitSkips(d.ctx); err != nil {
+		return err
 	}
 	return alone(d)
 }
@@ -52,7 +92,7 @@ func (c *Consumer) simpleSkip(d *Delivery) (eventType string, ok bool) {
 
 // finishGathered waits for the shared statement, and then for the previous skip of the key. If the statement has written the row, it calls
 // the hooks. Otherwise it calls alone. The message has stepped aside, so the subscriber's workers no longer limit how many messages do
-// this at once. The parameter permits limits that instead.
+// this at once. The parameter permits limits that instead, unless the delivery takes StatementPermits for each statement.
 //
 // m is the message's membership in the statement, and before is that of the key's previous skip, or nil.
 func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Permits, eventType string, alone Step) (err error) {
@@ -64,11 +104,13 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Perm
 	if mustRedeliver {
 		return ErrOutOfOrder
 	}
-	select {
-	case permits <- struct{}{}:
-		defer permits.Give()
-	case <-d.ctx.Done():
-		return d.ctx.Err()
+	if d.StatementPermits == nil { // they are the same semaphore, so a delivery that held both could wait for itself
+		select {
+		case permits <- struct{}{}:
+			defer permits.Give()
+		case <-d.ctx.Done():
+			return d.ctx.Err()
+		}
 	}
 	if written {
 		c.config.Routes.skips.noteSkipped(eventType)

@@ -13,6 +13,7 @@
 //	key_place.go   a message's place among those of its key
 //	ask.go         whether an event needs its handler
 //	lookahead.go   the waiting events that are known to be new
+//	skip.go        the events that the consumer's Types keep from the router
 //	router.go      one run of the handler; error_note.go has what its ack or nack does not show
 //	failure.go     what follows a nack
 //	stuck.go       the events that operators must see

@@ -32,7 +32,7 @@ func placeOf(ctx context.Context) keyPlace {
 	if position == nil {
 		return keyPlace{}
 	}
-	aside, _ := position.Before.(rowAside) // empty unless the key's previous event still waits for its row
+	aside, _ := delivery.CallersAside(position).(rowAside) // empty unless the key's previous event still waits for its row
 	return keyPlace{position, aside.member}
 }
 

@@ -95,8 +95,12 @@ func NewSubscription(config Config) (*Subscription, error) {
 		AwaitsReplays:   !config.Parks, // without Park, a partition keeps its order
 		KeepsEveryUUID:  true,          // a row may have a spare id
 	}
+	var skip message.HandlerFunc // visit.Attempt calls the router, so the core needs a handler only to skip events
+	if config.Routes != nil {
+		skip = config.Routes.Handle
+	}
 	const hasUserMiddleware = false
-	core, err := delivery.NewConsumer(config.Config, nil, hasUserMiddleware) // visit.Attempt calls the router, so the core needs no handler
+	core, err := delivery.NewConsumer(config.Config, skip, hasUserMiddleware)
 	if err != nil {
 		return nil, err
 	}

@@ -36,6 +36,7 @@ type visit struct {
 	// deliver sets these before the attempts.
 	place keyPlace // its place in the queue of its key
 	id    rowID    // chooses the id of its row: a spare id, if another event has taken its own
+	skips bool     // the event has none of the consumer's types
 	memo  *memo
 
 	// The attempts and Stored set these.
@@ -50,7 +51,7 @@ func newVisit(s *Subscription, msg *message.Message, to link) *visit {
 	return v
 }
 
-// deliver lets the core admit, attempt and settle the identified event, and then stores the row of a handled one.
+// deliver finds the place and the row id of the identified event. It ends with deliverAlone, unless the event is a skip that shares a statement.
 func (v *visit) deliver(d *delivery.Delivery) error {
 	if v.subscription.config.KeyQueues && !d.Event().Replayed {
 		v.place = placeOf(d.Context())
@@ -58,6 +59,17 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	// All partitions run at once, and many messages may have stepped aside. Without a limit, they could use up the server's connections.
 	d.StatementPermits = v.place.statementPermits()
 	v.id.choose(d, &v.subscription.table)
+	if v.skips = v.subscription.config.Routes.Skips(d); v.skips && v.mayGather() {
+		return v.subscription.core.GatherOr(d, v.deliverAlone)
+	}
+	if err := delivery.AwaitSkips(d.Context()); err != nil {
+		return err
+	}
+	return v.deliverAlone(d)
+}
+
+// deliverAlone lets the core admit, attempt and settle the event, and then stores the row of a handled one.
+func (v *visit) deliverAlone(d *delivery.Delivery) error {
 	if !v.takeMemo(d.Event().Replayed) {
 		return delivery.ErrStopping
 	}
@@ -131,7 +143,7 @@ func (v *visit) chooseIDForCrashNote() {
 
 // Attempt implements delivery.Way: it asks the inbox, and runs the handler. The row of a new event is stored later, by deliver, so that
 // the wait for that row holds no permit.
-func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Result, err error) {
+func (v *visit) Attempt(d *delivery.Delivery, effect *delivery.Effect) (_ delivery.Result, err error) {
 	defer func() {
 		// The core may now give the failed event a row, so the key's earlier events must have their rows first. Otherwise a kill
 		// would have them delivered again after this event.
@@ -153,6 +165,9 @@ func (v *visit) Attempt(d *delivery.Delivery, _ *delivery.Effect) (_ delivery.Re
 	}
 	if !needed {
 		return v.reportDone(inbox.Duplicate), nil
+	}
+	if v.skips {
+		return v.skip(effect)
 	}
 	stopRenewing := claim.Keep(d.Context()) // the handler may have no time limit, and outlast the claim of a parked event
 	defer stopRenewing()

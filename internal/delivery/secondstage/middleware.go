@@ -25,6 +25,11 @@ var (
 		"move Timeout after Middleware, or set HandlerTimeout instead")
 )
 
+// rules returns how a consumer on a user's router settles its events.
+func rules() delivery.Rules {
+	return delivery.Rules{LogsEachParking: true, DayEndsWaits: true} // Watermill would log each failure too
+}
+
 // SubscriptionOf returns the Subscription that has sent the message, or nil if it is none of the pipeline with that Tracker.
 func SubscriptionOf(msg *message.Message, lost *lostcontext.Tracker) *Subscription {
 	if state := stateOf(msg.Context()); state != nil && state.subscription.lost == lost {
@@ -38,8 +43,8 @@ func SubscriptionOf(msg *message.Message, lost *lostcontext.Tracker) *Subscripti
 func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 	config := s.config
 	config.NeedsReturnThrough = true
-	config.Rules = delivery.Rules{LogsEachParking: true, DayEndsWaits: true} // Watermill would log each failure too
-	const mayHaveMiddleware = true                                           // h includes the router's middleware that was added after this one
+	config.Rules = rules()
+	const mayHaveMiddleware = true // h includes the router's middleware that was added after this one
 	core, invalid := delivery.NewConsumer(config, h, mayHaveMiddleware)
 	return func(msg *message.Message) ([]*message.Message, error) {
 		if invalid != nil {

@@ -66,6 +66,7 @@ type Subscription struct {
 	script     transport.Scripted // nil outside the test kit
 	settler    *delivery.Settler
 	lost       *lostcontext.Tracker
+	skipper    *skipper       // nil if the router wants every event
 	firstStage firstStageRows // finds the inbox rows that the consumer wrote while it had NoTransaction
 
 	// mistake is why the chain has last refused an event, until the inbox records one again.
@@ -123,19 +124,20 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		msg.Nack()
 		return
 	}
-	// The message may have no event_id of its own. chooseID then gives it one: its UUID, or the id under which the consumer has recorded
-	// it while it had NoTransaction.
-	if delivery.KnownByUUID(msg) {
-		if err := s.firstStage.chooseID(msg); err != nil {
-			if !delivery.IsStop(ctx, err) {
-				s.config.Outage.Notice(err)
-				s.undelivered.Failed(s.settler.Logger, deliveriesFail, delivery.Loggable(err), delivery.LogKeys(msg, s.config.Name).Fields())
-			}
-			msg.Nack()
-			return
+	switch forRouter, err := s.prepare(msg); {
+	case err != nil:
+		if !delivery.IsStop(ctx, err) {
+			s.config.Outage.Notice(err)
+			s.undelivered.Failed(s.settler.Logger, deliveriesFail, delivery.Loggable(err), delivery.LogKeys(msg, s.config.Name).Fields())
 		}
-		ctx = msg.Context()
+		delivery.ReturnUUID(msg)
+		msg.Nack()
+		return
+	case !forRouter:
+		msg.Ack()
+		return
 	}
+	ctx = msg.Context()
 	state := newMessageState(s, msg)
 	// If the handler must get one event at a time, wait for this event's turn here. A later wait would use up the router's Timeout.
 	endReservation, err := s.config.ReserveTopicPermit(ctx, &state.handover, fromInbox)
@@ -154,6 +156,22 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		return
 	}
 	s.passAnswer(ctx, state, gone)
+}
+
+// prepare reports whether the router must get the message. Otherwise the inbox has its event, which has none of the consumer's types.
+func (s *Subscription) prepare(msg *message.Message) (forRouter bool, err error) {
+	// The message may have no event_id of its own. chooseID then gives it one: its UUID, or the id under which the consumer has recorded
+	// it while it had NoTransaction.
+	if delivery.KnownByUUID(msg) {
+		if err := s.firstStage.chooseID(msg); err != nil {
+			return false, err
+		}
+	}
+	if s.skipper == nil {
+		return true, nil
+	}
+	msg.SetContext(delivery.WithTopic(msg.Context(), &s.topic)) // no router has added the topic yet
+	return s.skipper.take(msg, s.config.Name)
 }
 
 // passAnswer waits until the router has acked or nacked its copy, and then answers the subscriber's message. ctx is that message's context.

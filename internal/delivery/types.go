@@ -1,0 +1,49 @@
+package delivery
+
+// A consumer on a user's router may name its types. The caller that stands in front of that router then has a Consumer whose handler is
+// Routes.Handle, and gives it the events of all other types. So these are skipped by the code and the rules of skips.go. This file says
+// which events those are.
+
+import (
+	"errors"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/millrace-go/millrace/internal/delivery/route"
+	"github.com/millrace-go/millrace/internal/process/guard"
+)
+
+// errWanted rolls a skip back, because the consumer's middleware has given the event one of its types.
+var errWanted = errors.New("the event has one of the consumer's Types now, so it goes to the router in another transaction")
+
+// RoutesOfTypes returns the routes that stand for a consumer's types on a topic. They can skip events, and run no handler.
+func RoutesOfTypes(types route.Types, topic string, logger watermill.LoggerAdapter) *Routes {
+	routes := newRoutes(types.Table(topic), topic, logger)
+	routes.types = &types
+	return routes
+}
+
+// Skips reports whether the identified event must be kept from the user's router. r comes from RoutesOfTypes, or is nil. An event whose
+// metadata cannot be read is no skip, and gets its dead letter as it would without types.
+func (r *Routes) Skips(d *Delivery) (skips bool) {
+	if r == nil || d.unreadable() != nil {
+		return false
+	}
+	msg := d.Message
+	if d.event.Returned.RecordID != "" { // a dead-letter record stands for its original
+		msg = msg.CopyWithContext()
+		msg.Metadata = d.event.Headers
+	}
+	_ = guard.Catch("TypeOf", func() { skips = !r.wants(msg) }) // a marshaler that panics does so again on the router
+	return skips
+}
+
+// wants reports whether a message has one of the types, or none at all.
+func (r *Routes) wants(msg *message.Message) bool {
+	found, _, err := r.Lookup(msg)
+	return found != nil || err != nil || r.types.IsUntyped(msg)
+}
+
+// IsWanted reports whether a Consumer has not skipped the event after all, and has recorded nothing. The user's router must get it.
+func (d *Delivery) IsWanted() bool { return d.wanted }

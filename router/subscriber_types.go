@@ -1,0 +1,33 @@
+package router
+
+// This file sets up ConsumerConfig.Types. Events of other types take the way of a declared consumer's events without a route.
+
+import (
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
+	"github.com/millrace-go/millrace/internal/delivery"
+)
+
+// subscriptionsTo returns what a process declares for a consumer that reads the topic on a user's router.
+func (c *consumer) subscriptionsTo(topic string) []roster.Entry {
+	routes := []handlers.Route{{Topic: topic}} // takes every event
+	if len(c.types.Names) > 0 {
+		routes = nil
+	}
+	for _, name := range c.types.Names {
+		routes = append(routes, handlers.Route{Topic: topic, Type: name})
+	}
+	return subscriptionsOf(c.name, routes)
+}
+
+// routesOfTypes returns nil if the consumer wants every event.
+func (r *Router) routesOfTypes(c *consumer, topic string) *delivery.Routes {
+	if len(c.types.Names) == 0 {
+		return nil
+	}
+	routes := delivery.RoutesOfTypes(c.types, topic, r.logger.With(watermill.LogFields{"consumer": c.name}))
+	routes.Declare(c.name, r.process)
+	return routes
+}
