@@ -80,6 +80,11 @@ func findTx(ctx context.Context, db Beginner) (target nesting.Target, tx pgx.Tx,
 	if target, err = nesting.Find(ctx, db); err != nil {
 		return target, nil, err
 	}
+	if target.OtherPool {
+		return target, nil, fmt.Errorf("%w: it belongs to another pool: pass the pool that began it, which in a pipeline's handler is p.Pool(); "+
+			"if you open the pgx pool yourself, give consumers the *sql.DB of pgxtx.OpenDB; for another database, call pgxtx.Independent",
+			nesting.ErrCannotJoin)
+	}
 	if target.Tx.Native == nil && target.Tx.Conn == nil {
 		return target, nil, fmt.Errorf("%w: %w: begin the outermost transaction with pgxtx.Join, or with outbox.JoinTx on the *sql.DB of pgxtx.OpenDB",
 			nesting.ErrCannotJoin, errNotPGX)

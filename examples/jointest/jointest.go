@@ -1,4 +1,4 @@
-// Package jointest checks that a recipe which joins a handler's transaction loses no update.
+// Package jointest checks recipes and ORM adapters that join a handler's transaction.
 package jointest
 
 import (
