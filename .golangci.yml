@@ -106,7 +106,7 @@ linters:
     godox:
       keywords: [TODO, FIXME, XXX, HACK]
     gomoddirectives:
-      replace-allow-list: [github.com/millrace-go/millrace] # the modules below this one are tested against it
+      replace-allow-list: [github.com/millrace-go/millrace, github.com/millrace-go/millrace/orm/sqlxtx] # the modules below this one are tested against them
       replace-local: true
     gosec:
       excludes:

@@ -14,9 +14,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
-	enttx "github.com/millrace-go/millrace/examples/orm/ent"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/orm/enttx"
 	"github.com/millrace-go/millrace/outbox"
 )
 
@@ -27,10 +28,13 @@ var (
 	errUndo   = errors.New("undo")
 )
 
+func TestMain(m *testing.M) { testkit.WithExamples(m).Run() }
+
 // The test calls package sqlgraph as a generated client does, which spares this repository thousands of generated lines.
 func TestEventsAndEffectsShareTheirTransactionsWithEnt(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
-	driver := enttx.NewDriver(kit.DB(), jointest.OwnPool(t, kit))
+	driver := enttx.NewDriver(jointest.OwnPool(t, kit))
 	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(func(ctx context.Context, _ *sql.Tx, cents int) error {
 		return book(ctx, driver, cents)
 	})))
@@ -77,9 +81,10 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 }
 
 func TestEntKeepsItsIsolation(t *testing.T) {
+	t.Parallel()
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		driver := enttx.NewDriver(kit.DB(), jointest.OwnPool(t, kit))
+		driver := enttx.NewDriver(jointest.OwnPool(t, kit))
 		return func(ctx context.Context, edit func(string) string) error {
 			tx, err := driver.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 			if err != nil {
@@ -103,4 +108,25 @@ func changeForm(ctx context.Context, tx dialect.Tx, edit func(string) string) er
 		return err
 	}
 	return tx.Exec(ctx, jointest.Write+"$1", []any{edit(marks)}, nil)
+}
+
+func TestSharesTransactions(t *testing.T) {
+	t.Parallel()
+	jointest.SharesTransactions(t, func(t *testing.T, pool *sql.DB) jointest.Adapter {
+		t.Helper()
+		driver := enttx.NewDriver(pool)
+		run := func(ctx context.Context, work jointest.Work) error {
+			return work(ctx, func(statement string) error {
+				return driver.Exec(ctx, statement, []any{}, nil)
+			})
+		}
+		return jointest.Adapter{
+			Join: func(ctx context.Context, work jointest.Work) error {
+				return enttx.Join(ctx, driver, sql.LevelDefault, func(ctx context.Context) error { return run(ctx, work) })
+			},
+			Handler: func(work jointest.Work) func(context.Context, *sql.Tx, int) error {
+				return enttx.Handler(driver, func(ctx context.Context, _ int) error { return run(ctx, work) })
+			},
+		}
+	})
 }

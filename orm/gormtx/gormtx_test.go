@@ -9,12 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
-	gormtx "github.com/millrace-go/millrace/examples/orm/gorm"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/orm/gormtx"
 )
 
 const tables = "create table deposits (cents integer); create table entries (id serial primary key, cents integer)"
@@ -28,7 +30,10 @@ type Deposit struct{ Cents int }
 
 type Entry struct{ ID, Cents int }
 
+func TestMain(m *testing.M) { testkit.WithExamples(m).Run() }
+
 func TestEventsAndEffectsShareTheirTransactionsWithGORM(t *testing.T) {
+	t.Parallel()
 	for name, prepare := range map[string]bool{"plain": false, "prepared": true} {
 		t.Run(name, func(t *testing.T) {
 			kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
@@ -78,17 +83,18 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 }
 
 func TestGORMKeepsItsIsolation(t *testing.T) {
+	t.Parallel()
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
 		orm, err := gorm.Open(postgres.New(postgres.Config{Conn: jointest.OwnPool(t, kit)}), &gorm.Config{PrepareStmt: true})
 		require.NoError(t, err)
 		return func(ctx context.Context, edit func(string) string) error {
-			return gormtx.Join(ctx, kit.DB(), orm, sql.LevelRepeatableRead, func(ctx context.Context, tx *gorm.DB) error {
+			return gormtx.Join(ctx, orm, sql.LevelRepeatableRead, func(ctx context.Context, tx *gorm.DB) error {
 				var marks string
 				if err := tx.Raw(jointest.Read).Scan(&marks).Error; err != nil {
 					return err
 				}
-				return gormtx.Join(ctx, kit.DB(), tx, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error {
+				return gormtx.Join(ctx, tx, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error {
 					return tx.Exec(jointest.Write+"?", edit(marks)).Error
 				})
 			})
@@ -97,6 +103,7 @@ func TestGORMKeepsItsIsolation(t *testing.T) {
 }
 
 func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables + "; insert into entries values (1, 0), (2, 0), (3, 0)"})
 	type repository = func(*gorm.DB) error
 	pay := func(tx *gorm.DB) error {
@@ -120,11 +127,11 @@ func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
 			"NewDB":       {func(r repository) error { return r(first(orm).Session(&gorm.Session{NewDB: true})) }, 3},
 			"a commit":    {func(r repository) error { return first(orm).Transaction(r) }, 1},
 			"a rollback":  {func(r repository) error { tx := orm.Begin(); return errors.Join(r(tx), tx.Rollback().Error) }, 0},
-			"inside Join": {func(r repository) error { return join(t, kit, first(orm), r) }, 1},
+			"inside Join": {func(r repository) error { return join(t, first(orm), r) }, 1},
 		} {
 			for way, r := range map[string]repository{
 				"Transaction": func(orm *gorm.DB) error { return orm.Transaction(pay) },
-				"Join":        func(orm *gorm.DB) error { return join(t, kit, orm, pay) },
+				"Join":        func(orm *gorm.DB) error { return join(t, orm, pay) },
 			} {
 				require.NoError(t, c.use(r), "%s, %s", name, way)
 				require.Equal(t, c.rows, orm.Exec("update entries set cents = 0 where cents = 1").RowsAffected, "%s, %s", name, way)
@@ -133,7 +140,29 @@ func TestJoinChangesTheRowsThatTransactionChanges(t *testing.T) {
 	}
 }
 
-func join(t *testing.T, kit *millracetest.Kit, orm *gorm.DB, fn func(*gorm.DB) error) error {
+func join(t *testing.T, orm *gorm.DB, fn func(*gorm.DB) error) error {
 	t.Helper()
-	return gormtx.Join(t.Context(), kit.DB(), orm, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error { return fn(tx) })
+	return gormtx.Join(t.Context(), orm, sql.LevelDefault, func(_ context.Context, tx *gorm.DB) error { return fn(tx) })
+}
+
+func TestSharesTransactions(t *testing.T) {
+	t.Parallel()
+	jointest.SharesTransactions(t, func(t *testing.T, pool *sql.DB) jointest.Adapter {
+		t.Helper()
+		db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), &gorm.Config{PrepareStmt: true, Logger: logger.Discard})
+		require.NoError(t, err)
+		run := func(ctx context.Context, tx *gorm.DB, work jointest.Work) error {
+			return work(ctx, func(statement string) error {
+				return tx.Exec(statement).Error
+			})
+		}
+		return jointest.Adapter{
+			Join: func(ctx context.Context, work jointest.Work) error {
+				return gormtx.Join(ctx, db, sql.LevelDefault, func(ctx context.Context, tx *gorm.DB) error { return run(ctx, tx, work) })
+			},
+			Handler: func(work jointest.Work) func(context.Context, *sql.Tx, int) error {
+				return gormtx.Handler(db, func(ctx context.Context, tx *gorm.DB, _ int) error { return run(ctx, tx, work) })
+			},
+		}
+	})
 }

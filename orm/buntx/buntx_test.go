@@ -12,9 +12,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
-	buntx "github.com/millrace-go/millrace/examples/orm/bun"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/orm/buntx"
 )
 
 const tables = "create table deposits (cents integer); create table entries (id serial primary key, cents integer)"
@@ -28,12 +29,13 @@ type Deposit struct{ Cents int }
 
 type Entry struct{ Cents int }
 
+func TestMain(m *testing.M) { testkit.WithExamples(m).Run() }
+
 func TestEventsAndEffectsShareTheirTransactionsWithBun(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
 	db := bun.NewDB(jointest.OwnPool(t, kit), pgdialect.New())
-	template, err := buntx.NewTemplate(t.Context(), kit.DB(), db)
-	require.NoError(t, err)
-	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(buntx.Handler(template, book))))
+	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(buntx.Handler(db, book))))
 
 	deposit := func(ctx context.Context, tx bun.Tx) error { return write(ctx, tx, kit, 500) }
 	kit.Commits(func() error { return db.RunInTx(t.Context(), nil, deposit) }, deposited.Type)
@@ -76,12 +78,12 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 }
 
 func TestBunKeepsItsIsolation(t *testing.T) {
+	t.Parallel()
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		template, err := buntx.NewTemplate(t.Context(), kit.DB(), bun.NewDB(jointest.OwnPool(t, kit), pgdialect.New()))
-		require.NoError(t, err)
+		db := bun.NewDB(jointest.OwnPool(t, kit), pgdialect.New())
 		return func(ctx context.Context, edit func(string) string) error {
-			return buntx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx bun.Tx) error {
+			return buntx.Join(ctx, db, sql.LevelRepeatableRead, func(ctx context.Context, tx bun.Tx) error {
 				var marks string
 				if err := tx.NewRaw(jointest.Read).Scan(ctx, &marks); err != nil {
 					return err
@@ -89,6 +91,28 @@ func TestBunKeepsItsIsolation(t *testing.T) {
 				_, err := tx.ExecContext(ctx, jointest.Write+"?", edit(marks))
 				return err
 			})
+		}
+	})
+}
+
+func TestSharesTransactions(t *testing.T) {
+	t.Parallel()
+	jointest.SharesTransactions(t, func(t *testing.T, pool *sql.DB) jointest.Adapter {
+		t.Helper()
+		db := bun.NewDB(pool, pgdialect.New())
+		run := func(ctx context.Context, tx bun.Tx, work jointest.Work) error {
+			return work(ctx, func(statement string) error {
+				_, err := tx.NewRaw(statement).Exec(ctx)
+				return err
+			})
+		}
+		return jointest.Adapter{
+			Join: func(ctx context.Context, work jointest.Work) error {
+				return buntx.Join(ctx, db, sql.LevelDefault, func(ctx context.Context, tx bun.Tx) error { return run(ctx, tx, work) })
+			},
+			Handler: func(work jointest.Work) func(context.Context, *sql.Tx, int) error {
+				return buntx.Handler(db, func(ctx context.Context, tx bun.Tx, _ int) error { return run(ctx, tx, work) })
+			},
 		}
 	})
 }

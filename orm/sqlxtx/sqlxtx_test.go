@@ -11,9 +11,10 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
-	sqlxtx "github.com/millrace-go/millrace/examples/orm/sqlx"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/millracetest"
+	"github.com/millrace-go/millrace/orm/sqlxtx"
 )
 
 const tables = "create table deposits (cents integer); create table entries (id serial primary key, cents integer)"
@@ -27,12 +28,13 @@ type entry struct {
 	Cents int `db:"amount"`
 }
 
+func TestMain(m *testing.M) { testkit.WithExamples(m).Run() }
+
 func TestEventsAndEffectsShareTheirTransactionsWithSQLX(t *testing.T) {
+	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
 	db := sqlx.NewDb(jointest.OwnPool(t, kit), "pgx")
-	template, err := sqlxtx.NewTemplate(t.Context(), kit.DB(), db)
-	require.NoError(t, err)
-	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(sqlxtx.Handler(template, book))))
+	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(sqlxtx.Handler(db, book))))
 
 	kit.Commits(func() error {
 		tx := db.MustBegin()
@@ -72,12 +74,12 @@ func requireOneEntry(t *testing.T, kit *millracetest.Kit) {
 }
 
 func TestSQLXKeepsItsIsolation(t *testing.T) {
+	t.Parallel()
 	jointest.KeepsOverlappingChanges(t, func(t *testing.T, kit *millracetest.Kit) jointest.Change {
 		t.Helper()
-		template, err := sqlxtx.NewTemplate(t.Context(), kit.DB(), sqlx.NewDb(jointest.OwnPool(t, kit), "pgx"))
-		require.NoError(t, err)
+		db := sqlx.NewDb(jointest.OwnPool(t, kit), "pgx")
 		return func(ctx context.Context, edit func(string) string) error {
-			return sqlxtx.Join(ctx, template, sql.LevelRepeatableRead, func(ctx context.Context, tx *sqlx.Tx) error {
+			return sqlxtx.Join(ctx, db, sql.LevelRepeatableRead, func(ctx context.Context, tx *sqlx.Tx) error {
 				var marks string
 				if err := tx.GetContext(ctx, &marks, jointest.Read); err != nil {
 					return err
@@ -85,6 +87,28 @@ func TestSQLXKeepsItsIsolation(t *testing.T) {
 				_, err := tx.NamedExecContext(ctx, jointest.Write+":marks", map[string]any{"marks": edit(marks)})
 				return err
 			})
+		}
+	})
+}
+
+func TestSharesTransactions(t *testing.T) {
+	t.Parallel()
+	jointest.SharesTransactions(t, func(t *testing.T, pool *sql.DB) jointest.Adapter {
+		t.Helper()
+		db := sqlx.NewDb(pool, "pgx")
+		run := func(ctx context.Context, tx *sqlx.Tx, work jointest.Work) error {
+			return work(ctx, func(statement string) error {
+				_, err := tx.ExecContext(ctx, statement)
+				return err
+			})
+		}
+		return jointest.Adapter{
+			Join: func(ctx context.Context, work jointest.Work) error {
+				return sqlxtx.Join(ctx, db, sql.LevelDefault, func(ctx context.Context, tx *sqlx.Tx) error { return run(ctx, tx, work) })
+			},
+			Handler: func(work jointest.Work) func(context.Context, *sql.Tx, int) error {
+				return sqlxtx.Handler(db, func(ctx context.Context, tx *sqlx.Tx, _ int) error { return run(ctx, tx, work) })
+			},
 		}
 	})
 }

@@ -1,0 +1,72 @@
+package enttx_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"os"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/orm/enttx"
+	"github.com/millrace-go/millrace/outbox"
+)
+
+type Payment struct{ Cents int }
+
+var paid = handlers.Event[Payment]{Topic: "payments", Type: "payment.made"}
+
+// The row and its event commit together. In a handler, the same call joins the handler's transaction.
+func ExampleJoin() {
+	ctx := context.Background()
+	pool, publisher := connect()
+	defer pool.Close()
+	driver := enttx.NewDriver(pool) // your client is ent.NewClient(ent.Driver(driver))
+
+	payment := Payment{Cents: 500}
+	err := enttx.Join(ctx, driver, sql.LevelDefault, func(ctx context.Context) error {
+		if err := driver.Exec(ctx, "insert into payments values ($1)", []any{payment.Cents}, nil); err != nil {
+			return err
+		}
+		return paid.Publish(ctx, publisher, payment)
+	})
+	fmt.Println(stored(pool), err)
+	// Output: 1 row, 1 event <nil>
+}
+
+func ExampleHandler() {
+	pool, _ := connect()
+	defer pool.Close()
+	driver := enttx.NewDriver(pool) // your client is ent.NewClient(ent.Driver(driver))
+
+	route := paid.On(enttx.Handler(driver, func(ctx context.Context, payment Payment) error {
+		return driver.Exec(ctx, "insert into payments values ($1)", []any{payment.Cents}, nil)
+	}))
+	fmt.Println(route.Topic) // give the route to a pipeline's Consume
+	// Output: payments
+}
+
+// connect returns a pool on a database without payments, and a publisher like a pipeline's Outbox.
+func connect() (*sql.DB, *outbox.ContextPublisher) {
+	pool, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
+	check(err)
+	_, err = pool.Exec("drop table if exists payments; create table payments (cents integer, at timestamptz default now())")
+	check(err)
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{}, nil)
+	check(err)
+	return pool, publisher
+}
+
+// stored counts the payments, and the events that were written since the first.
+func stored(pool *sql.DB) string {
+	var rows, events int
+	check(pool.QueryRow("select (select count(*) from payments), count(*) from millrace.outbox where created_at >= (select min(at) from payments)").Scan(&rows, &events))
+	return fmt.Sprintf("%d row, %d event", rows, events)
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
