@@ -28,7 +28,7 @@
 //	slice_taker.go  several events in one call of a handler
 //	crash_guard.go  events that crash the process
 //
-// The remaining files can be read in any order, such as outage.go, error_text.go and trace.go.
+// The remaining files can be read in any order, such as outage.go, error_text.go, request_reply.go and trace.go.
 //
 // # Terms
 //

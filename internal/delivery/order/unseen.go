@@ -13,8 +13,8 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 )
 
-// hiding is the middleware that hides a failure from the transaction, or calls the handler twice in it. The options
-// AckCommandHandlingErrors of cqrs and AckCommandErrors of requestreply do the same unnoticed, because they act inside the handler.
+// hiding is the middleware that hides a failure from the transaction, or calls the handler twice in it. The option
+// AckCommandHandlingErrors of cqrs does the same unnoticed, because it acts inside the handler. handlers.CQRS makes that option safe.
 const hiding = IgnoreErrors | Duplicator
 
 // noteUnseen notes such middleware among the callers. The handler may use it for steps of its own that do not ask for the transaction.
