@@ -55,6 +55,8 @@
 //
 // # For existing Watermill code
 //
-// A new service can skip the rest. [CQRSEvent], [CQRSCommand] and [Marshaler] connect Watermill's cqrs. [JSON], [Proto], [Raw],
-// [ByRoute], [Upcasters] and [CloudEventData] serve messages without a declaration. [External] makes a call from inside a handler.
+// A new service can skip the rest. [CQRS] gives the processors of Watermill's cqrs their subscribers, and [CQRSKey] or [CQRSKeyField]
+// gives a bus's messages their keys. [CQRSEvent], [CQRSCommand] and [Marshaler] connect cqrs to Consume and to declarations.
+// [JSON], [Proto], [Raw], [ByRoute], [Upcasters] and [CloudEventData] serve messages without a declaration. [External] makes a call from
+// inside a handler.
 package handlers
