@@ -13,7 +13,7 @@ import (
 
 // The limits of one trace.
 const (
-	MaxHops     = 8
+	MaxHops     = 24 // a saga takes two for each step: a command and an event
 	MaxFollowed = 50
 )
 
