@@ -22,8 +22,8 @@ func TestMinimumVersionsAreThoseOfGoMod(t *testing.T) {
 // A replace line counts only in a clone. Users get the version that is required, and v0.0.0 does not exist.
 func TestModulesThatUsersImportRequireAVersionThatExists(t *testing.T) {
 	modules := read(t, "go.mod")
-	for _, name := range []string{"otel/go.mod", "kafka/mskiam/go.mod"} {
-		_, rest, found := strings.Cut(modules[name], "\tgithub.com/millrace-go/millrace ")
+	for _, name := range []string{"otel", "kafka/mskiam", "orm/sqlxtx", "orm/gormtx", "orm/buntx", "orm/enttx"} {
+		_, rest, found := strings.Cut(modules[name+"/go.mod"], "\tgithub.com/millrace-go/millrace ")
 		require.True(t, found, name)
 		assert.NotEqual(t, "v0.0.0", strings.Fields(rest)[0], name)
 	}

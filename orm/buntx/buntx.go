@@ -26,7 +26,7 @@ import (
 //
 // Join follows the rules of [outbox.JoinTx]. In an existing transaction it sets a savepoint, and fails if that transaction is weaker than
 // level, which bun's own RunInTx ignores there. It repeats a transaction of its own after a deadlock or a serialization failure, so fn
-// can run more than once.
+// can run more than once. That needs a pool of pgx or lib/pq: with bun's pgdriver, Join returns the failure.
 func Join(ctx context.Context, db *bun.DB, level sql.IsolationLevel, fn func(ctx context.Context, tx bun.Tx) error) error {
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db.DB, func(ctx context.Context, tx *sql.Tx) error {
 		own, err := wrap(ctx, db, tx)

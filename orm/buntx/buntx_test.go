@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/uptrace/bun"
 	"github.com/uptrace/bun/dialect/pgdialect"
+	"github.com/uptrace/bun/driver/pgdriver"
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/jointest"
@@ -115,4 +116,32 @@ func TestSharesTransactions(t *testing.T) {
 			},
 		}
 	})
+}
+
+type queryLog []string
+
+func (*queryLog) BeforeQuery(ctx context.Context, _ *bun.QueryEvent) context.Context { return ctx }
+func (l *queryLog) AfterQuery(_ context.Context, e *bun.QueryEvent)                  { *l = append(*l, e.Query) }
+
+func TestATransactionHasTheSettingsOfItsDB(t *testing.T) {
+	t.Parallel()
+	var queries queryLog
+	db := bun.NewDB(testkit.Migrated(t), pgdialect.New(), bun.WithDiscardUnknownColumns()).WithNamedArg("amount", 7).WithQueryHook(&queries)
+	var entry Entry
+	require.NoError(t, buntx.Join(t.Context(), db, sql.LevelDefault, func(ctx context.Context, tx bun.Tx) error {
+		return tx.NewRaw("select ?amount as cents, 0 as unknown").Scan(ctx, &entry)
+	}))
+	require.Equal(t, 7, entry.Cents)
+	require.Equal(t, queryLog{"select 7 as cents, 0 as unknown"}, queries)
+	require.NoError(t, db.Ping(), "the pool is still open")
+}
+
+func TestBunOnItsOwnDriverBeginsAndJoins(t *testing.T) {
+	t.Parallel()
+	kit := millracetest.New(t, millracetest.Config{Setup: tables, RollBackFirst: true})
+	db := bun.NewDB(sql.OpenDB(pgdriver.NewConnector(pgdriver.WithDSN(kit.URL()))), pgdialect.New())
+	defer db.Close()
+	require.NoError(t, kit.Consume("bookkeeping", handlers.ConsumerConfig{}, deposited.On(buntx.Handler(db, book))))
+	require.NoError(t, buntx.Join(t.Context(), db, sql.LevelDefault, func(ctx context.Context, tx bun.Tx) error { return write(ctx, tx, kit, 500) }))
+	requireOneEntry(t, kit)
 }

@@ -130,3 +130,45 @@ func TestSharesTransactions(t *testing.T) {
 		}
 	})
 }
+
+func TestTheDriverRunsNothingInATransactionThatItMustNotJoin(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	refuses := func(ctx context.Context, driver *enttx.Driver, reason string) {
+		t.Helper()
+		require.ErrorContains(t, driver.Exec(ctx, "select 1", []any{}, nil), reason)
+		require.ErrorContains(t, driver.Query(ctx, "select 1", []any{}, &entsql.Rows{}), reason)
+		_, err := driver.ExecContext(ctx, "select 1")
+		require.ErrorContains(t, err, reason)
+		_, err = driver.Tx(ctx)
+		require.ErrorContains(t, err, reason)
+	}
+	own, other := enttx.NewDriver(db), enttx.NewDriver(testkit.Migrated(t))
+	var kept context.Context
+	require.NoError(t, enttx.Join(t.Context(), own, sql.LevelDefault, func(ctx context.Context) error {
+		kept = context.WithoutCancel(ctx)
+		refuses(ctx, other, "another database")
+		return nil
+	}))
+	refuses(kept, own, "has returned")
+}
+
+func TestRawStatementsFollowTheirContext(t *testing.T) {
+	t.Parallel()
+	driver := enttx.NewDriver(testkit.Migrated(t))
+	count := func(ctx context.Context) int {
+		rows, err := driver.QueryContext(ctx, "select count(*) from deposits")
+		require.NoError(t, err)
+		defer rows.Close()
+		n, err := entsql.ScanInt(rows)
+		require.NoError(t, errors.Join(err, rows.Err()))
+		return n
+	}
+	_, err := driver.ExecContext(t.Context(), tables)
+	require.NoError(t, err)
+	require.NoError(t, enttx.Join(t.Context(), driver, sql.LevelDefault, func(ctx context.Context) error {
+		_, err := driver.ExecContext(ctx, "insert into deposits values (1)")
+		require.Equal(t, []int{1, 0}, []int{count(ctx), count(t.Context())})
+		return err
+	}))
+}

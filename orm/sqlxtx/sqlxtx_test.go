@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/jmoiron/sqlx"
+	"github.com/jmoiron/sqlx/reflectx"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -111,4 +112,21 @@ func TestSharesTransactions(t *testing.T) {
 			},
 		}
 	})
+}
+
+func TestATransactionHasTheSettingsOfItsDB(t *testing.T) {
+	t.Parallel()
+	strict := sqlx.NewDb(testkit.Migrated(t), "postgres")
+	strict.Mapper = reflectx.NewMapper("json")
+	var row struct {
+		Cents int `json:"amount"`
+	}
+	read := func(db *sqlx.DB) error {
+		return sqlxtx.Join(t.Context(), db, sql.LevelDefault, func(ctx context.Context, tx *sqlx.Tx) error {
+			return tx.GetContext(ctx, &row, tx.Rebind("select ?::integer as amount, 0 as unknown"), 7)
+		})
+	}
+	require.ErrorContains(t, read(strict), "missing destination name unknown")
+	require.NoError(t, read(strict.Unsafe()))
+	require.Equal(t, 7, row.Cents)
 }
