@@ -17,24 +17,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/examples/brokers/shop"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/outbox"
+	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/retention"
 	"github.com/millrace-go/millrace/router"
 )
 
+// connector is the function Connect of a broker's package.
+type connector func(url string, topics map[string][]string, logger watermill.LoggerAdapter) (*pipeline.Transport, error)
+
 // failures runs the cases that every broker has to pass, except those that cannot happen on this one.
-func failures(t *testing.T, open shop.Open[*router.Router], url string, except ...string) {
+func failures(t *testing.T, connect connector, url string, except ...string) {
 	t.Helper()
 	for topic, test := range map[string]func(*testing.T, rig){
 		"parking": aParkedEventBlocksOnlyItsKey, "replay": aDeadLetterIsPublishedAndReplayed, "shutdown": anInterruptedEventReturns,
 		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables, "unchanged": aNackedEventOfTheFirstStageKeepsItsPlace,
 	} {
 		if !slices.Contains(except, topic) {
-			t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, open, url, topic}) })
+			t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, connect, url, topic}) })
 		}
 	}
 }
@@ -130,7 +133,7 @@ func succeed(*message.Message) error { return nil }
 // rig is a database and a topic for one case.
 type rig struct {
 	database
-	open       shop.Open[*router.Router]
+	connect    connector
 	url, topic string
 }
 
@@ -147,15 +150,55 @@ func (r rig) write(topic string, ids ...string) {
 	}
 }
 
-func (r rig) run(handler message.NoPublishHandlerFunc) *router.Router {
+// runner is a pipeline.Pipeline or a router.Router.
+type runner interface {
+	Handle(consumer, topic string, handler message.NoPublishHandlerFunc, inner ...message.HandlerMiddleware) error
+	Run(ctx context.Context) error
+	Running() chan struct{}
+	RelayStats() outbox.Stats
+	Close() error
+}
+
+var (
+	quickRetry = middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}
+	quickPark  = middleware.Park{MaxRounds: 10_000, MinDelay: tick, MaxDelay: tick}
+)
+
+func (r rig) transport() *pipeline.Transport {
 	r.t.Helper()
-	config := router.Config{
-		Retry: middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond},
-		Park:  middleware.Park{MaxRounds: 10_000, MinDelay: tick, MaxDelay: tick}, ReplayInterval: tick,
-	}
-	config.Forwarder.Outbox = outbox.SubscriberConfig{PollInterval: tick, MaxAttempts: 1}
-	running, err := r.open(r.db, r.url, map[string][]string{r.topic: {"mails"}, r.topic + ".dlq": {"archive"}}, config, watermill.NopLogger{})
+	transport, err := r.connect(r.url, map[string][]string{r.topic: {"mails"}, r.topic + ".dlq": {"archive"}}, watermill.NopLogger{})
 	require.NoError(r.t, err)
+	return transport
+}
+
+func (r rig) pipeline(config pipeline.Config) *pipeline.Pipeline {
+	r.t.Helper()
+	config.Transport, config.Forwarder.Outbox.PollInterval = r.transport(), tick
+	p, err := pipeline.New(r.db, config, nil)
+	require.NoError(r.t, err)
+	return p
+}
+
+// router follows "Without a Kafka client" of docs/guides/other-brokers.md.
+func (r rig) router(config router.Config) *router.Router {
+	r.t.Helper()
+	transport := r.transport()
+	config.Publisher, config.MaxMessageBytes, config.Forwarder.Outbox.PollInterval = transport.Publisher, transport.MaxMessageBytes, tick
+	config.SubscriberConstructor = func(consumer, _ string) (message.Subscriber, error) { return transport.Subscriber(consumer) }
+	made, err := router.New(r.db, config, nil)
+	require.NoError(r.t, err)
+	return made
+}
+
+func (r rig) run(handler message.NoPublishHandlerFunc) runner {
+	r.t.Helper()
+	config := pipeline.Config{Retry: quickRetry, Park: quickPark, ReplayInterval: tick}
+	config.Forwarder.Outbox.MaxAttempts = 1
+	return r.runOn(r.pipeline(config), handler)
+}
+
+func (r rig) runOn(running runner, handler message.NoPublishHandlerFunc) runner {
+	r.t.Helper()
 	require.NoError(r.t, running.Handle("mails", r.topic, handler))
 	require.NoError(r.t, running.Handle("archive", r.topic+".dlq", succeed))
 	ended := make(chan error, 1)
@@ -163,7 +206,7 @@ func (r rig) run(handler message.NoPublishHandlerFunc) *router.Router {
 	select {
 	case <-running.Running():
 	case err := <-ended:
-		r.t.Fatalf("the router did not start: %v", err)
+		r.t.Fatalf("the service did not start: %v", err)
 	}
 	r.t.Cleanup(func() { require.NoError(r.t, <-ended) })
 	return running
@@ -174,10 +217,7 @@ func (r rig) firstStage(handler message.NoPublishHandlerFunc, ids ...string) []s
 	r.t.Helper()
 	testkit.Exec(r.t, r.db, "create table call (n serial, id text)")
 	for range 2 {
-		var config router.Config
-		config.Forwarder.Outbox.PollInterval = tick
-		replica, err := r.open(r.db, r.url, map[string][]string{r.topic: {"mails"}}, config, watermill.NopLogger{})
-		require.NoError(r.t, err)
+		replica := r.pipeline(pipeline.Config{})
 		subscriber, err := replica.SubscriberWith("mails", handlers.ConsumerConfig{NoTransaction: true})
 		require.NoError(r.t, err)
 		own := message.NewDefaultRouter(watermill.NopLogger{})

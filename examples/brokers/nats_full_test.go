@@ -6,5 +6,5 @@ import "testing"
 
 func TestShopOnNATS(t *testing.T) {
 	t.Parallel()
-	shopSurvivesKills(t, "shop-nats", hastyNATS(t, "orders", "notifications"), 1000)
+	shopSurvivesKills(t, hastyNATS(t, "orders", "notifications"), 1000)
 }

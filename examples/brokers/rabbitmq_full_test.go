@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/rabbitmq"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/router"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 // rabbitMQServer comes with Debian's package rabbitmq-server. The program of that name on PATH would change to another user.
@@ -28,32 +28,32 @@ const rabbitMQServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 
 func TestShopOnRabbitMQ(t *testing.T) {
 	t.Parallel()
-	shopSurvivesKills(t, "shop-rabbitmq", startRabbitMQ(t), 1000)
+	shopSurvivesKills(t, startRabbitMQ(t).url, 1000)
 }
 
 func TestFailuresOnRabbitMQ(t *testing.T) {
 	t.Parallel()
-	failures(t, rabbitmq.NewRouter, startRabbitMQ(t))
+	failures(t, rabbitmq.Connect, startRabbitMQ(t).url)
 }
 
 // TestAConsumerMovesOnRabbitMQ follows "Move a consumer" of docs/guides/other-brokers.md.
 func TestAConsumerMovesOnRabbitMQ(t *testing.T) {
 	t.Parallel()
-	url := startRabbitMQ(t)
+	url := startRabbitMQ(t).url
 	for topic, oldQueue := range map[string]string{"orders": "orders:mails", "payments": "payments_mails"} {
-		r := rig{database{t, testkit.Migrated(t)}, rabbitmq.NewRouter, url, topic}
+		r := rig{database{t, testkit.Migrated(t)}, rabbitmq.Connect, url, topic}
 		config := amqp.NewDurablePubSubConfig(url, amqp.GenerateQueueNameConstant(oldQueue))
 		old, err := amqp.NewSubscriber(config, watermill.NopLogger{})
 		require.NoError(t, err)
 		messages, err := old.Subscribe(t.Context(), topic)
 		require.NoError(t, err)
 		queues := slices.Compact([]string{oldQueue, topic + ":mails"})
-		early, err := r.open(r.db, url, map[string][]string{topic: {"mails"}}, router.Config{}, watermill.NopLogger{})
+		early, err := r.connect(url, map[string][]string{topic: {"mails"}}, watermill.NopLogger{})
 		if len(queues) == 1 {
 			require.ErrorContains(t, err, "Move a consumer")
 		} else { // the example's queue now fills beside the old one
 			require.NoError(t, err)
-			require.NoError(t, early.Close())
+			require.NoError(t, early.Publisher.Close())
 		}
 		direct, err := amqp.NewPublisher(config, watermill.NopLogger{})
 		require.NoError(t, err)
@@ -78,8 +78,15 @@ func TestAConsumerMovesOnRabbitMQ(t *testing.T) {
 	}
 }
 
+func TestAConsumerThatIsNotListedIsRefusedOnRabbitMQ(t *testing.T) {
+	t.Parallel()
+	p := rig{database{t, testkit.Migrated(t)}, rabbitmq.Connect, startRabbitMQ(t).url, "orders"}.pipeline(pipeline.Config{})
+	require.NoError(t, p.Handle("late", "orders", succeed))
+	require.ErrorContains(t, p.Run(t.Context()), "list late as a consumer of topic orders")
+}
+
 // startRabbitMQ starts a broker and its own Erlang port mapper. Both listen on loopback and end with the test.
-func startRabbitMQ(t *testing.T) (url string) {
+func startRabbitMQ(t *testing.T) broker {
 	t.Helper()
 	dir, ports := t.TempDir(), freePorts(t, 3)
 	amqp, mapper, distribution := ports[0], ports[1], ports[2]
@@ -87,6 +94,7 @@ func startRabbitMQ(t *testing.T) (url string) {
 		"PATH=" + os.Getenv("PATH"), "HOME=" + dir, "LANG=C.UTF-8",
 		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + mapper, "ERL_FLAGS=-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
 		"RABBITMQ_NODENAME=test@localhost", "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1", "RABBITMQ_NODE_PORT=" + amqp, "RABBITMQ_DIST_PORT=" + distribution,
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1 +sbwt none +sbwtdcpu none +sbwtdio none", // idle schedulers would spin
 		"RABBITMQ_LOGS=-", "RUNNING_UNDER_SYSTEMD=true", // the script then replaces itself with the server
 	}
 	for _, name := range []string{"MNESIA_BASE", "LOG_BASE", "CONFIG_FILE", "ADVANCED_CONFIG_FILE", "CONF_ENV_FILE", "ENABLED_PLUGINS_FILE"} {
@@ -97,13 +105,17 @@ func startRabbitMQ(t *testing.T) (url string) {
 		conn, err := net.Dial("tcp", "127.0.0.1:"+mapper)
 		return err == nil && conn.Close() == nil
 	}, patience, tick)
-	start(t, environment, rabbitMQServer)
-	url = "amqp://127.0.0.1:" + amqp
-	require.Eventually(t, func() bool {
-		conn, err := amqp091.Dial(url)
-		return err == nil && conn.Close() == nil
-	}, patience, 200*time.Millisecond)
-	return url
+	var server *process
+	b := broker{url: "amqp://127.0.0.1:" + amqp, stop: func() { server.stop() }} // a crash may lose confirmed messages
+	b.start = func() {
+		server = start(t, environment, rabbitMQServer)
+		require.Eventually(t, func() bool {
+			conn, err := amqp091.Dial(b.url)
+			return err == nil && conn.Close() == nil
+		}, patience, 200*time.Millisecond)
+	}
+	b.start()
+	return b
 }
 
 func freePorts(t *testing.T, n int) (ports []string) {

@@ -21,6 +21,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/pipeline"
 	"github.com/millrace-go/millrace/router"
 )
 
@@ -32,19 +33,19 @@ func TestShopOnRedis(t *testing.T) {
 			server.client.ExpireLT(t.Context(), turn, 2*time.Second)
 		}
 	})
-	shopSurvivesKills(t, "shop-redis", server.url, 1000, server.crash)
+	shopSurvivesKills(t, server.url, 1000, server.crash)
 }
 
 func TestFailuresOnRedis(t *testing.T) {
 	t.Parallel()
-	failures(t, redis.NewRouter, startRedis(t).url, "refusal") // Redis takes every topic, and 512 MB
+	failures(t, connectRedis, startRedis(t).url, "refusal") // Redis takes every topic, and 512 MB
 }
 
 func TestAStoppedProcessEndsOnlyItsOwnTurnOnRedis(t *testing.T) {
 	t.Parallel()
 	const turn = "{orders}:turn:mails"
 	server := startRedis(t)
-	r := rig{database{t, testkit.Migrated(t)}, redis.NewRouter, server.url, "orders"}
+	r := rig{database{t, testkit.Migrated(t)}, connectRedis, server.url, "orders"}
 	r.write(r.topic, "a1")
 	first := r.run(succeed)
 	r.await("count(*) = 1 from millrace.inbox")
@@ -58,7 +59,7 @@ func TestAStoppedProcessEndsOnlyItsOwnTurnOnRedis(t *testing.T) {
 func TestForeignEntriesAndADeletedStreamDoNotStopAConsumerOnRedis(t *testing.T) {
 	t.Parallel()
 	server := startRedis(t)
-	r := rig{database{t, testkit.Migrated(t)}, redis.NewRouter, server.url, "orders"}
+	r := rig{database{t, testkit.Migrated(t)}, connectRedis, server.url, "orders"}
 	r.run(succeed)
 	require.NoError(t, server.client.Del(t.Context(), r.topic).Err())
 	require.NoError(t, server.client.XAdd(t.Context(), &goredis.XAddArgs{Stream: r.topic, Values: []string{"note", "by hand"}}).Err())
@@ -72,23 +73,26 @@ func TestSequenceRestoresTheOrderThatWatermillsRedisSubscriberLoses(t *testing.T
 	server := startRedis(t)
 	var overtaken atomic.Bool
 	r := rig{database{t, testkit.Migrated(t)}, nil, server.url, "orders"}
-	r.open = func(db *sql.DB, _ string, _ map[string][]string, config router.Config, logger watermill.LoggerAdapter) (_ *router.Router, err error) {
+	run := func(handler message.NoPublishHandlerFunc) runner {
 		shared := server.connect() // the publisher and each subscriber close it
-		config.Park.Policy = inbox.Skip
-		config.Publisher, err = redisstream.NewPublisher(redisstream.PublisherConfig{Client: shared}, logger)
+		publisher, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: shared}, nil)
 		require.NoError(t, err)
+		config := router.Config{Publisher: publisher, Retry: quickRetry, Park: quickPark, ReplayInterval: tick}
+		config.Park.Policy, config.Forwarder.Outbox.PollInterval = inbox.Skip, tick
 		config.SubscriberConstructor = func(consumer, _ string) (message.Subscriber, error) {
 			return redisstream.NewSubscriber(redisstream.SubscriberConfig{
 				Client: shared, ConsumerGroup: consumer, ClaimInterval: tick, MaxIdleTime: time.Second,
 				ShouldClaimPendingMessage: func(goredis.XPendingExt) bool { return overtaken.Load() }, // in place of the default minute
-			}, logger)
+			}, nil)
 		}
-		return router.New(db, config, logger)
+		made, err := router.New(r.db, config, nil)
+		require.NoError(t, err)
+		return r.runOn(made, handler)
 	}
 	testkit.Exec(t, r.db, "create table account (id text primary key, version bigint not null); create table entry (n serial, version bigint)")
 	r.write(r.topic, "a1", "a2", "a3", "a4", "a5", "a6")
 
-	first := r.run(func(msg *message.Message) error {
+	first := run(func(msg *message.Message) error {
 		<-msg.Context().Done()
 		return msg.Context().Err()
 	})
@@ -99,7 +103,7 @@ func TestSequenceRestoresTheOrderThatWatermillsRedisSubscriberLoses(t *testing.T
 		Projection: handlers.Projection{Table: "account", Key: []string{"id"}, Version: "version"},
 		OnGap:      func(context.Context, handlers.Gap) { overtaken.Store(true) },
 	}
-	r.run(func(msg *message.Message) error {
+	run(func(msg *message.Message) error {
 		tx, _ := event.TxFromContext(msg.Context())
 		version := int64(msg.Payload[1] - '0')
 		_, err := sequence.Apply(msg.Context(), tx, []any{"a"}, version, func(ctx context.Context, tx *sql.Tx) error {
@@ -111,6 +115,10 @@ func TestSequenceRestoresTheOrderThatWatermillsRedisSubscriberLoses(t *testing.T
 	r.await("count(*) = 6 from millrace.inbox where state = 'done'")
 	order := testkit.Scan[string](t, r.db, "select string_agg(version::text, ' ' order by n) from entry")
 	require.Equal(testkit.Promise(t), "1 2 3 4 5 6", order)
+}
+
+func connectRedis(url string, _ map[string][]string, logger watermill.LoggerAdapter) (*pipeline.Transport, error) {
+	return redis.Connect(url, logger)
 }
 
 // redisServer listens on loopback, has the settings that lose nothing, and ends with the test.
@@ -137,7 +145,7 @@ func (s *redisServer) connect() *goredis.Client {
 
 func (s *redisServer) start() {
 	s.kill = start(s.t, []string{"PATH=" + os.Getenv("PATH")}, "redis-server", "--bind", "127.0.0.1", "--port", s.port, "--dir", s.dir,
-		"--save", "", "--appendonly", "yes", "--appendfsync", "always", "--maxmemory-policy", "noeviction")
+		"--save", "", "--appendonly", "yes", "--appendfsync", "always", "--maxmemory-policy", "noeviction").kill
 	require.Eventually(s.t, func() bool { return s.client.DBSize(s.t.Context()).Err() == nil }, patience, tick)
 }
 

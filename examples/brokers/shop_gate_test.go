@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -26,41 +27,48 @@ const (
 
 // shopSurvivesKills kills a relay that has sent events without storing their receipts, and a consumer in the middle of a transaction.
 // The further faults happen while the next consumer works.
-func shopSurvivesKills(t *testing.T, command, url string, count int, faults ...func()) {
+func shopSurvivesKills(t *testing.T, url string, count int, faults ...func()) {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), command)
-	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, "./cmd/"+command).CombinedOutput()
-	require.NoError(t, err, "%s", output)
+	program := build(t)
 	db, dsn := testkit.MigratedDatabase(t)
-	d, environment := database{t, db}, []string{"DATABASE_URL=" + dsn, "BROKER_URL=" + url, "ORDERS=" + strconv.Itoa(count)}
+	d, environment := database{t, db}, []string{"DATABASE_URL=" + dsn, "BROKER_URL=" + url, "ORDERS=" + strconv.Itoa(count), "HTTP_ADDRESS=127.0.0.1:0"}
 	order := exec.Command(program, "order")
 	order.Env = environment
-	output, err = order.CombinedOutput()
+	output, err := order.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	require.Equal(t, count, d.count("millrace_demo.orders"))
 
 	killAtReceipt := d.trap("millrace.outbox_receipt_batch")
-	killAtReceipt(start(t, environment, program, "relay"))
+	killAtReceipt(start(t, environment, program, "relay").kill)
 	start(t, environment, program, "relay")
 
 	killAtEffect := d.trap("millrace_demo.effect")
-	killAtEffect(start(t, environment, program, "consume"))
-	kill := start(t, environment, program, "consume")
+	killAtEffect(start(t, environment, program, "consume").kill)
+	consumer := start(t, environment, program, "consume")
 	for _, fault := range faults {
 		d.await("count(*) >= " + strconv.Itoa(count/4) + " from millrace_demo.effect")
 		fault()
 	}
 	d.await("count(*) >= " + strconv.Itoa(count/2) + " from millrace_demo.effect")
-	kill()
+	consumer.kill()
 	start(t, environment, program, "consume")
 	start(t, environment, program, "consume")
 
+	d.requireEachEffectOnce("count(*) > 0 from millrace.inbox_duplicate")
+}
+
+// requireEachEffectOnce replays the shop's dead letter, and waits until all events are handled and the conditions hold.
+func (d database) requireEachEffectOnce(conditions ...string) {
+	t := d.t
+	t.Helper()
 	d.await("count(*) = 1 from millrace.inbox where state = 'dead'")
-	require.NoError(t, orders.AcceptCurrency(t.Context(), db, orders.UnknownCurrency))
+	require.NoError(t, orders.AcceptCurrency(t.Context(), d.db, orders.UnknownCurrency))
 	d.replayTheDeadLetter()
 	d.await("count(*) >= (select count(*) from millrace.outbox where topic not like '%.dlq') from millrace.inbox where state = 'done'")
 	d.await("count(*) >= (select count(*) from millrace.outbox) from millrace.outbox_receipt")
-	d.await("count(*) > 0 from millrace.inbox_duplicate")
+	for _, condition := range conditions {
+		d.await(condition)
+	}
 
 	promise := testkit.Promise(t)
 	require.Zero(promise, d.count(`(select id, generate_series(1, version) from millrace_demo.orders
@@ -73,24 +81,50 @@ func shopSurvivesKills(t *testing.T, command, url string, count int, faults ...f
 	t.Logf("%d effects, %d duplicates dropped", d.count("millrace_demo.effect"), d.count("millrace.inbox_duplicate"))
 }
 
-// start runs a program until the test ends or calls kill, which sends SIGKILL.
-func start(t *testing.T, environment []string, program string, args ...string) (kill func()) {
+func build(t *testing.T) (program string) {
 	t.Helper()
-	var output bytes.Buffer
+	program = filepath.Join(t.TempDir(), "shop")
+	output, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, "./shop").CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	return program
+}
+
+// process is a program that must not end by itself.
+type process struct {
+	t      *testing.T
+	cmd    *exec.Cmd
+	output bytes.Buffer
+}
+
+// start runs a program until the test ends, or calls kill or stop.
+func start(t *testing.T, environment []string, program string, args ...string) *process {
+	t.Helper()
 	cmd := exec.Command(program, args...)
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = environment, t.TempDir(), &output, &output, endsWithParent
+	p := &process{t: t, cmd: cmd}
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = environment, t.TempDir(), &p.output, &p.output, endsWithParent
 	require.NoError(t, cmd.Start())
-	kill = sync.OnceFunc(func() {
-		require.NoError(t, cmd.Process.Kill())
-		require.EqualError(t, cmd.Wait(), "signal: killed", "%s ended by itself:\n%s", cmd, &output)
-	})
 	t.Cleanup(func() {
-		kill()
+		if cmd.ProcessState == nil {
+			p.kill()
+		}
 		if t.Failed() {
-			t.Logf("%s:\n%s", cmd, output.Bytes()[max(0, output.Len()-4000):])
+			t.Logf("%s:\n%s", cmd, p.output.Bytes()[max(0, p.output.Len()-4000):])
 		}
 	})
-	return kill
+	return p
+}
+
+// kill sends SIGKILL.
+func (p *process) kill() {
+	require.NoError(p.t, p.cmd.Process.Kill())
+	require.EqualError(p.t, p.cmd.Wait(), "signal: killed", "%s ended by itself:\n%s", p.cmd, &p.output)
+}
+
+// stop sends SIGTERM, and requires a clean exit.
+func (p *process) stop() {
+	require.NoError(p.t, p.cmd.Process.Signal(syscall.SIGTERM))
+	defer time.AfterFunc(patience, func() { _ = p.cmd.Process.Kill() }).Stop() // Wait reports it
+	require.NoError(p.t, p.cmd.Wait(), "%s did not stop cleanly", p.cmd)
 }
 
 // repeat calls step twice a second until the test ends.

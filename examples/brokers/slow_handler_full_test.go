@@ -9,18 +9,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/examples/brokers/jetstream"
-	"github.com/millrace-go/millrace/examples/brokers/redis"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
 func TestASlowHandlerOfTheFirstStageRunsOnceOnNATS(t *testing.T) {
 	t.Parallel()
-	aSlowHandlerRunsOnce(t, rig{database{t, testkit.Migrated(t)}, jetstream.NewRouter, startNATS(t), "orders"})
+	aSlowHandlerRunsOnce(t, rig{database{t, testkit.Migrated(t)}, jetstream.Connect, startNATS(t), "orders"})
 }
 
 func TestASlowHandlerOfTheFirstStageRunsOnceOnRedis(t *testing.T) {
 	t.Parallel()
-	aSlowHandlerRunsOnce(t, rig{database{t, testkit.Migrated(t)}, redis.NewRouter, startRedis(t).url, "orders"})
+	aSlowHandlerRunsOnce(t, rig{database{t, testkit.Migrated(t)}, connectRedis, startRedis(t).url, "orders"})
 }
 
 func aSlowHandlerRunsOnce(t *testing.T, r rig) {

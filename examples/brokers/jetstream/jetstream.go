@@ -1,13 +1,14 @@
-// Package jetstream runs a router on NATS JetStream.
+// Package jetstream connects a pipeline to NATS JetStream.
 //
 // Each topic has a stream on disk. Each consumer has a durable JetStream consumer, which delivers one message at a time.
 package jetstream
 
 import (
-	"database/sql"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,11 +17,11 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/router"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 const (
-	// MaxAge is how long a stream keeps a message, even an unread one. Use it as retention.Config.TopicRetention.
+	// MaxAge is how long a stream keeps a message, even an unread one. Use it as Upkeep.Retention.TopicRetention.
 	MaxAge = 7 * 24 * time.Hour
 
 	// ackWait must outlast your slowest handler with its retries. After it, another process gets the same message, and with
@@ -31,9 +32,9 @@ const (
 	headerRoom = 4 << 10
 )
 
-// NewRouter creates a stream for each key of topics, and returns a router on them. An existing stream keeps its settings:
-// check that it is on disk and drops no unread message, and use its own MaxAge as retention.Config.TopicRetention.
-func NewRouter(db *sql.DB, url string, topics map[string][]string, config router.Config, logger watermill.LoggerAdapter) (_ *router.Router, err error) {
+// Connect creates a stream for each key of topics. An existing stream keeps its settings, also its MaxAge: check that it is on
+// disk and drops no unread message.
+func Connect(url string, topics map[string][]string, logger watermill.LoggerAdapter) (_ *pipeline.Transport, err error) {
 	conn, err := nats.Connect(url, nats.MaxReconnects(-1)) // by default, the client gives up after 60 attempts
 	if err != nil {
 		return nil, fmt.Errorf("connect to NATS: %w", err)
@@ -61,12 +62,20 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 	if err != nil {
 		return nil, err
 	}
-	config.Publisher = publisher{stock}
-	config.MaxMessageBytes = int(conn.MaxPayload()) - headerRoom
-	config.SubscriberConstructor = func(consumer, topic string) (message.Subscriber, error) {
-		return newSubscriber(js, url, name(consumer), topic, logger)
-	}
-	return router.New(db, config, logger)
+	return &pipeline.Transport{
+		Publisher: publisher{stock},
+		Subscriber: func(consumer string) (message.Subscriber, error) {
+			return newSubscriber(js, url, name(consumer), logger)
+		},
+		MaxMessageBytes: int(conn.MaxPayload()) - headerRoom,
+		Ping: func(ctx context.Context) error {
+			if !conn.IsConnected() { // a request would wait
+				return nats.ErrDisconnected
+			}
+			_, err := js.AccountInfo(nats.Context(ctx))
+			return err
+		},
+	}, nil
 }
 
 // name replaces dots, which JetStream does not allow in the names of streams and consumers.
@@ -112,22 +121,47 @@ func obstacleOf(existing *nats.ConsumerInfo, topic string) string {
 	return ""
 }
 
-func newSubscriber(js nats.JetStreamManager, url, durable, topic string, logger watermill.LoggerAdapter) (message.Subscriber, error) {
-	stream := name(topic)
-	consumer, err := ensureDurable(js, durable, topic)
-	if err != nil {
-		return nil, fmt.Errorf("create its consumer of stream %s: %w", stream, err)
-	}
-	return watermillnats.NewSubscriber(watermillnats.SubscriberConfig{
-		URL: url, NatsOptions: []nats.Option{nats.MaxReconnects(-1)}, Unmarshaler: &marshaler{},
-		QueueGroupPrefix: consumer.Config.DeliverGroup, NakDelay: watermillnats.NewStaticDelay(time.Second),
-		AckWaitTimeout: time.Hour, // it cancels the delivery, so it must outlast all retries
-		JetStream: watermillnats.JetStreamConfig{
-			DurablePrefix: durable,
-			// Without ManualAck, the client also acknowledges a message that Watermill has abandoned.
-			SubscribeOptions: []nats.SubOpt{nats.Bind(stream, durable), nats.ManualAck()},
+// subscriber prepares the durable of each topic before Watermill's subscriber uses it.
+type subscriber struct {
+	message.Subscriber
+	js      nats.JetStreamManager
+	durable string
+
+	mu    sync.Mutex
+	group string // of the durable in Subscribe: one that existed before keeps its own
+}
+
+func newSubscriber(js nats.JetStreamManager, url, durable string, logger watermill.LoggerAdapter) (_ message.Subscriber, err error) {
+	s := &subscriber{js: js, durable: durable}
+	s.Subscriber, err = watermillnats.NewSubscriber(watermillnats.SubscriberConfig{
+		URL: url, NatsOptions: []nats.Option{nats.MaxReconnects(-1)}, Unmarshaler: &marshaler{}, NakDelay: watermillnats.NewStaticDelay(time.Second),
+		SubjectCalculator: func(_, topic string) *watermillnats.SubjectDetail {
+			return watermillnats.DefaultSubjectCalculator(s.group, topic)
 		},
+		AckWaitTimeout: time.Hour, // it cancels the delivery, so it must outlast all retries
+		// Without ManualAck, the client also acknowledges a message that Watermill has abandoned.
+		JetStream: watermillnats.JetStreamConfig{DurablePrefix: durable, SubscribeOptions: []nats.SubOpt{nats.ManualAck()}},
 	}, logger)
+	return s, err
+}
+
+func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	consumer, err := ensureDurable(s.js, s.durable, topic)
+	if err != nil {
+		return nil, fmt.Errorf("create its consumer of stream %s: %w", name(topic), err)
+	}
+	s.group = consumer.Config.DeliverGroup
+	return s.Subscriber.Subscribe(ctx, topic)
+}
+
+// Close succeeds during an outage, in which the client closes its connection without draining it.
+func (s *subscriber) Close() error {
+	if err := s.Subscriber.Close(); !errors.Is(err, nats.ErrConnectionReconnecting) {
+		return err
+	}
+	return nil
 }
 
 // publisher tells the relay which errors concern one event, and which a whole topic.

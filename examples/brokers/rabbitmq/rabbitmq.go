@@ -1,13 +1,14 @@
-// Package rabbitmq runs a router on RabbitMQ.
+// Package rabbitmq connects a pipeline to RabbitMQ.
 //
 // Each topic is a fanout exchange. Each consumer has a durable classic queue, which delivers one message at a time.
 package rabbitmq
 
 import (
-	"database/sql"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
@@ -15,7 +16,7 @@ import (
 	"github.com/rabbitmq/amqp091-go"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/router"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 const (
@@ -25,14 +26,14 @@ const (
 	headerFraming   = 6         // a header's two lengths and its type
 )
 
-// NewRouter creates a queue for each consumer in topics, and returns a router on them. List the consumers of all processes, because a
-// queue gets only the events that are sent after it was created. The logger is required.
-func NewRouter(db *sql.DB, url string, topics map[string][]string, config router.Config, logger watermill.LoggerAdapter) (*router.Router, error) {
+// Connect creates a queue for each consumer in topics. List the consumers of all processes, because a queue gets only the events that
+// are sent after it was created. The logger is required.
+func Connect(url string, topics map[string][]string, logger watermill.LoggerAdapter) (*pipeline.Transport, error) {
 	for topic, consumers := range topics {
 		for _, consumer := range consumers {
-			subscriber, err := amqp.NewSubscriber(settings(url, consumer), logger)
+			stock, err := amqp.NewSubscriber(settings(url, consumer), logger)
 			if err == nil {
-				err = errors.Join(subscriber.SubscribeInitialize(topic), subscriber.Close())
+				err = errors.Join(stock.SubscribeInitialize(topic), stock.Close())
 			}
 			if refusal, ok := errors.AsType[*amqp091.Error](err); ok && refusal.Code == amqp091.PreconditionFailed {
 				err = fmt.Errorf(`%w: RabbitMQ cannot change these settings, so follow "Move a consumer"`, err)
@@ -46,29 +47,46 @@ func NewRouter(db *sql.DB, url string, topics map[string][]string, config router
 	if err != nil {
 		return nil, err
 	}
-	config.Publisher = publisher{stock, topics}
-	config.SubscriberConstructor = func(consumer, topic string) (message.Subscriber, error) {
-		if !slices.Contains(topics[topic], consumer) {
-			return nil, fmt.Errorf("list it as a consumer of topic %s, or it misses the events from before its first start", topic)
-		}
-		return amqp.NewSubscriber(settings(url, consumer), logger)
-	}
-	r, err := router.New(db, config, logger)
-	if err != nil {
-		return nil, errors.Join(err, stock.Close())
-	}
-	return r, nil
+	return &pipeline.Transport{
+		Publisher: publisher{stock, topics},
+		Subscriber: func(consumer string) (message.Subscriber, error) {
+			stock, err := amqp.NewSubscriber(settings(url, consumer), logger)
+			return subscriber{stock, consumer, topics}, err
+		},
+		Ping: func(context.Context) error {
+			if !stock.IsConnected() { // heartbeats also find a silent server
+				return errors.New("not connected to RabbitMQ")
+			}
+			return nil
+		},
+	}, nil
 }
 
 func settings(url, consumer string) amqp.Config {
 	config := amqp.NewDurablePubSubConfig(url, func(topic string) string { return topic + ":" + consumer })
 	config.Marshaler = marshaler{}
+	config.Connection.Reconnect = amqp.DefaultReconnectConfig()
+	config.Connection.Reconnect.BackoffMaxInterval = 2 * time.Second // by default, an outage can last 90 s longer
 	// Without ConfirmDelivery, Publish returns before the broker has stored the message.
 	config.Publish.ConfirmDelivery = true
 	// One process gets one message at a time, so no message overtakes a redelivered one.
 	config.Queue.Arguments = amqp091.Table{"x-queue-type": "classic", "x-single-active-consumer": true}
 	config.Consume.Qos.PrefetchCount = 1
 	return config
+}
+
+// subscriber refuses a topic for which Connect has not created its queue.
+type subscriber struct {
+	message.Subscriber
+	consumer string
+	topics   map[string][]string
+}
+
+func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	if !slices.Contains(s.topics[topic], s.consumer) {
+		return nil, fmt.Errorf("list %s as a consumer of topic %s, or it misses the events from before its first start", s.consumer, topic)
+	}
+	return s.Subscriber.Subscribe(ctx, topic)
 }
 
 // publisher refuses a topic without a queue. RabbitMQ would confirm its messages and drop them. Publish.Mandatory does not help,

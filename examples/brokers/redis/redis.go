@@ -1,4 +1,4 @@
-// Package redis runs a router on Redis Streams.
+// Package redis connects a pipeline to Redis Streams.
 //
 // Each topic is a stream, and each consumer a group. The publisher is Watermill's. Its subscriber is replaced, because it reads
 // ahead and leaves those messages pending at a restart, so later ones overtake them.
@@ -8,7 +8,7 @@
 package redis
 
 import (
-	"database/sql"
+	"context"
 	"errors"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,28 +16,25 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/millrace-go/millrace/router"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
-// NewRouter returns a router on the Redis at url. It needs no list of topics, because a new group starts at the stream's first
-// message. The logger is required.
-func NewRouter(db *sql.DB, url string, _ map[string][]string, config router.Config, logger watermill.LoggerAdapter) (*router.Router, error) {
+// Connect returns the transport to the Redis at url. The logger is required.
+func Connect(url string, logger watermill.LoggerAdapter) (*pipeline.Transport, error) {
 	options, err := redis.ParseURL(url)
 	if err != nil {
 		return nil, errors.New("the address of Redis cannot be parsed: write redis://host:6379") // err would repeat the password
 	}
+	options.ContextTimeoutEnabled = true // so that Ping ends in time
 	client := redis.NewClient(options)
-	// The publisher closes the client. The router closes it last, so the subscribers can share the client.
-	config.Publisher, err = redisstream.NewPublisher(redisstream.PublisherConfig{Client: client}, logger)
+	// The publisher closes the client. The pipeline closes it last, so the subscribers can share the client.
+	publisher, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: client}, logger)
 	if err != nil {
 		return nil, errors.Join(err, client.Close())
 	}
-	config.SubscriberConstructor = func(consumer, _ string) (message.Subscriber, error) {
-		return newSubscriber(client, consumer, logger), nil
-	}
-	r, err := router.New(db, config, logger)
-	if err != nil {
-		return nil, errors.Join(err, client.Close())
-	}
-	return r, nil
+	return &pipeline.Transport{
+		Publisher:  publisher,
+		Subscriber: func(consumer string) (message.Subscriber, error) { return newSubscriber(client, consumer, logger), nil },
+		Ping:       func(ctx context.Context) error { return client.Ping(ctx).Err() },
+	}, nil
 }

@@ -46,13 +46,14 @@ type subscriber struct {
 	group, process string
 	logger         watermill.LoggerAdapter
 
-	closing chan struct{}
-	once    sync.Once
+	open    context.Context //nolint:containedctx // it ends at Close
+	close   context.CancelFunc
 	running sync.WaitGroup
 }
 
 func newSubscriber(client *redis.Client, group string, logger watermill.LoggerAdapter) *subscriber {
-	return &subscriber{client: client, group: group, process: watermill.NewUUID(), logger: logger, closing: make(chan struct{})}
+	open, cancel := context.WithCancel(context.Background())
+	return &subscriber{client: client, group: group, process: watermill.NewUUID(), logger: logger, open: open, close: cancel}
 }
 
 func (s *subscriber) Subscribe(ctx context.Context, stream string) (<-chan *message.Message, error) {
@@ -60,16 +61,10 @@ func (s *subscriber) Subscribe(ctx context.Context, stream string) (<-chan *mess
 		return nil, fmt.Errorf("create the group %s: %w", s.group, err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s.running.Go(func() {
-		defer cancel()
-		select {
-		case <-s.closing:
-		case <-ctx.Done():
-		}
-	})
 	messages := make(chan *message.Message)
 	s.running.Go(func() {
 		defer close(messages)
+		defer context.AfterFunc(s.open, cancel)()
 		defer s.leave(ctx, stream)
 		for ctx.Err() == nil {
 			pause, err := s.deliver(ctx, stream, messages)
@@ -148,7 +143,7 @@ func decode(id string, fields []string) *message.Message {
 
 // Close leaves the client open.
 func (s *subscriber) Close() error {
-	s.once.Do(func() { close(s.closing) })
+	s.close()
 	s.running.Wait()
 	return nil
 }
