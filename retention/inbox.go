@@ -24,6 +24,8 @@ var (
 	inboxSQL string
 	//go:embed sql/inbox_replaced.sql
 	inboxReplacedSQL string
+	//go:embed sql/inbox_last.sql
+	inboxLastSQL string
 	//go:embed sql/consumer_note.sql
 	consumerNoteSQL string
 	//go:embed sql/duplicates.sql
@@ -54,6 +56,9 @@ const searchedRows = 4 * defaultSpan
 // usualLag is the lag that keeps no rows, so that the count of a dry run holds beside a busy consumer. A repair's margin covers it.
 const usualLag = time.Minute
 
+// unacknowledged is how long before a consumer's last event it may have handled one that the broker still holds, or holds twice.
+const unacknowledged = time.Hour
+
 // inboxRules decide which inbox rows are deleted.
 type inboxRules struct {
 	before     time.Time
@@ -61,7 +66,7 @@ type inboxRules struct {
 	keepEvents bool // rows stay whose event is in the outbox
 	keepUnsent bool // rows stay whose event is in the outbox and was unsent at the cut
 	duplicates bool // also delete the entries about their duplicates
-	window     bool // keep the rows whose records can come again: see covered and copiedSince
+	window     bool // keep the rows whose records can come again: see covered, copiedSince and lastWork
 	record     bool // record the deletion for reconciliations
 }
 
@@ -123,6 +128,12 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 		var err error
 		if next.copied, err = p.aheadOfCursor(ctx, pair, rules.window); err != nil {
 			return fmt.Errorf("inbox: cursor of consumer %s in %s: %w", pair.consumer, pair.topic, err)
+		}
+	}
+	if rules.window && !p.log.inUse && !p.policy.Committed {
+		var err error
+		if next.copied, err = p.lastWork(ctx, pair); err != nil {
+			return fmt.Errorf("inbox: last event of consumer %s in %s: %w", pair.consumer, pair.topic, err)
 		}
 	}
 	if p.policy.Committed {
@@ -218,6 +229,14 @@ func (p *pass) copiedSince(ctx context.Context, topic string, committed map[int3
 // windowBefore counts the dedup window back from the time of a consumer's oldest unread event, if that is more than the usual lag.
 func (p *pass) windowBefore(unread time.Time) sql.NullTime {
 	return sql.NullTime{Time: unread.Add(-p.config.Inbox), Valid: !unread.IsZero() && p.result.AsOf.Sub(unread) > usualLag}
+}
+
+// lastWork returns the time from which a consumer's rows stay on a broker that cannot say what is acknowledged. A consumer that has
+// stopped gets its last messages again when it returns, however late that is. Only a later event shows that it has passed them.
+func (p *pass) lastWork(ctx context.Context, pair readPair) (sql.NullTime, error) {
+	var last sql.NullTime
+	err := postgres.QueryRow(ctx, p.db, p.query(inboxLastSQL), pair.consumer, pair.topic, p.config.OtherBroker).Scan(&last)
+	return sql.NullTime{Time: last.Time.Add(-unacknowledged), Valid: last.Valid && p.result.AsOf.Sub(last.Time) > usualLag}, err
 }
 
 // replaced runs inbox_replaced.sql.

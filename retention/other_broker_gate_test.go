@@ -35,3 +35,30 @@ func TestOnAnotherBrokerOnlyTheReconciliationIsWaived(t *testing.T) {
 	require.Zero(t, r.count("select count(*) from millrace.inbox where event_id like 'done-%'"))
 	require.EqualValues(t, 3, r.count("select count(*) from millrace.inbox"))
 }
+
+func TestAStoppedConsumerKeepsTheRowsOfItsLastMessagesOnABrokerWithoutOffsets(t *testing.T) {
+	t.Parallel()
+	for name, config := range map[string]retention.Config{"by the settings": {OtherBroker: true}, "by the reconciliation": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			if !config.OtherBroker {
+				r.exec(`insert into millrace.ledger_run (id, state, snapshot, lsn, anchor, watermark, plan, report, balanced)
+					values (gen_random_uuid(), 'done', pg_current_snapshot(), '0/0', millrace.anchor(), now(), '{"broker": "other"}', '{}', true)`)
+			}
+			handled := func(id, ago string) {
+				r.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
+					values ('mails', $1, 'done', 'orders', '', now() - $2::text::interval)`, id, ago)
+			}
+			handled("earlier", "20 days 2 hours")
+			handled("unacknowledged", "20 days 1 minute")
+			handled("last", "20 days")
+			result := r.clean(config)
+			require.EqualValues(t, 1, result.Deleted["inbox"])
+			require.EqualValues(t, 2, result.Kept[retentionops.KeptNotCommitted])
+
+			handled("after its return", "1 day")
+			require.EqualValues(t, 2, r.clean(config).Deleted["inbox"])
+		})
+	}
+}
