@@ -44,14 +44,14 @@ func ValidateTopic(topic string) error {
 	case topic == "":
 		return fmt.Errorf("%w: topic is empty", ErrInvalid)
 	case topic == "." || topic == "..":
-		return fmt.Errorf("%w: topic %q is reserved by Kafka", ErrInvalid, topic)
+		return fmt.Errorf("%w: topic %q is reserved", ErrInvalid, topic)
 	case len(topic) > MaxTopicLength:
-		return fmt.Errorf("%w: topic is %d bytes long, Kafka's limit is %d", ErrInvalid, len(topic), MaxTopicLength)
+		return fmt.Errorf("%w: topic is %d bytes long, the limit is %d", ErrInvalid, len(topic), MaxTopicLength)
 	}
 	for _, c := range topic {
 		legal := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
 		if !legal {
-			return fmt.Errorf("%w: topic %q has the character %q; Kafka allows a-z, A-Z, 0-9, '.', '_' and '-'", ErrInvalid, topic, c)
+			return fmt.Errorf("%w: topic %q has the character %q; use only a-z, A-Z, 0-9, '.', '_' and '-'", ErrInvalid, topic, c)
 		}
 	}
 	return nil

@@ -103,7 +103,7 @@ func (h *Home) compare(ctx context.Context, pool *sql.DB, tx *sql.Tx) error {
 	}
 	if own != other {
 		err = fmt.Errorf("the publisher belongs to the pipeline on database %q, but the transaction is on another database, %q, "+
-			"and no Kafka broker is known to serve both: use the publisher of the transaction's own pipeline, "+
+			"and no broker is known to serve both: use the publisher of the transaction's own pipeline, "+
 			"or publish inside outbox.IndependentTx on the other pipeline's DB", own.name, other.name)
 	}
 	h.refusals.Store(pool, &err)

@@ -68,7 +68,7 @@ type Step struct {
 	At        time.Time `json:"at"`
 	EventID   string    `json:"event_id,omitempty"` // only if the step belongs to an event that follows from the traced one
 	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
-	Source    string    `json:"source"`             // outbox, kafka, log, inbox, call, replay or operator
+	Source    string    `json:"source"`             // outbox, kafka, log, broker, inbox, call, replay or operator
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`
 	Topic     string    `json:"topic,omitempty"`
@@ -90,7 +90,7 @@ type Step struct {
 }
 
 // Sent reports whether the step is the event's receipt.
-func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" }
+func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" || s.Source == "broker" }
 
 // ReadHistory returns the history of an event, without payloads. An unknown event has no steps.
 func ReadHistory(ctx context.Context, db *sql.DB, schema, eventID string) (History, error) {
@@ -165,7 +165,7 @@ func (r *History) readDeaths(ctx context.Context, reader outboxdb.Reader) error 
 
 const throughLogSQL = `select {{schema}}.broker() = 'postgres' or coalesce($1 <= {{schema}}.log_closed_at(), false)`
 
-// nameLog corrects the source of the receipt if PostgreSQL was the broker at its time.
+// nameLog corrects the source of a receipt without an offset: PostgreSQL was the broker at its time, or a broker such as NATS.
 func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error {
 	n := slices.IndexFunc(r.Steps, Step.Sent)
 	if n < 0 || r.Steps[n].Offset != nil {
@@ -173,7 +173,7 @@ func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error 
 	}
 	var throughLog bool
 	err := postgres.QueryRow(ctx, db, postgres.Statement(throughLogSQL, cmp.Or(schema, postgres.DefaultSchema)), r.Steps[n].At).Scan(&throughLog)
-	if throughLog {
+	if r.Steps[n].Source = "broker"; throughLog {
 		r.Steps[n].Source = "log"
 	}
 	return err

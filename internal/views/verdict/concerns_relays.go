@@ -87,7 +87,7 @@ func (o *Outflow) held() []Concern {
 	if o.kafkaDown() {
 		return nil
 	}
-	c := Concern{Tone: "bad", Link: link("outbox"), Outlook: "When " + o.Flow.Broker() + " takes the events again. The relays keep trying."}
+	c := Concern{Tone: "bad", Link: link("outbox"), Outlook: "When the broker takes the events again. The relays keep trying."}
 	topics := 0
 	for _, h := range o.Flow.Held {
 		if h.Held && (h.Reason == "unavailable" || h.Reason == "stalled" && o.Stopped() == nil) {

@@ -123,7 +123,7 @@ func calm(in *Inflow) Concern {
 		c.Detail = "Events are sent as they are written. No consumer has used this database yet."
 	}
 	if !in.LagKnown {
-		c.Symptoms = []string{"Lag and absent consumers are unknown without a connection to Kafka."}
+		c.Symptoms = []string{"Lag and absent consumers are unknown. This console can read them only from Kafka, if it has a connection."}
 	}
 	return c
 }

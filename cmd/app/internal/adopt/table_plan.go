@@ -97,7 +97,7 @@ func (j *job) noteUnchecked(what string) {
 func (j *job) noRelay() string {
 	how := `, for example in your new code or with "millrace run"`
 	if j.config.Broker == config.OtherBroker {
-		how = " in your program, with package router"
+		how = " in your program, with pipeline.Config.Transport"
 	}
 	return "No relay is running, so imported events wait in the outbox. Start one" + how + "."
 }

@@ -76,7 +76,7 @@ func (a *App) needsKafka(c config.Config, n Need) (bool, error) {
 		return false, Usage(errors.New("--kafka starts a Kafka, but broker is set to postgres: remove one of them"))
 	case other && !n.AnyBroker:
 		return false, Usage(errors.New(`this command needs Kafka, but the setting broker is "other". ` +
-			`Relay and consume in your own program, with package router. With "run", leave out the role relay`))
+			`Relay and consume in your own program, with pipeline.Config.Transport. With "run", leave out the role relay`))
 	}
 	return !alone && !other, nil
 }
