@@ -17,10 +17,14 @@ import (
 // broker is all that a pipeline does differently on Kafka, on PostgreSQL and on a Transport.
 type broker interface {
 	traits() traits
-	// validate names each setting that this broker refuses. Only traits and validate may be called before attach.
+	// validate names each setting that this broker refuses. config has its defaults.
 	validate(config Config) error
-	// attach makes the broker p's, and completes the router's settings with its publisher.
-	attach(p *Pipeline, config *router.Config) error
+	// ignored names the settings that have no effect. config is as the user wrote it.
+	ignored(config Config) error
+	// newRouter completes the router's settings with the broker's publisher, and returns that router.
+	newRouter(config router.Config) (*router.Router, error)
+	// checkStored fails if the database has stored another broker. The database knows only whether PostgreSQL is the broker.
+	checkStored(ctx context.Context) error
 
 	// source returns a consumer's subscriber for all its topics.
 	source(consumer string, config subscriberConfig) (source, error)
@@ -30,8 +34,10 @@ type broker interface {
 	upkeep(reconciliation *ledger.Config, cleaner *retention.Config)
 	// collectors returns the broker's own metrics, which a process with a relay reports.
 	collectors() ([]prometheus.Collector, error)
-	// ready fails while the process should count as unready because of the broker.
-	ready(ctx context.Context) error
+	// ping fails if the user's own check of the broker fails. The probes ask the database anyway, and Health asks Kafka through Stats.
+	ping(ctx context.Context) error
+	// subscribed reports whether no subscription is known to be down in a way that makes the process unready.
+	subscribed() bool
 	// close releases what the router does not close. It can be called repeatedly.
 	close() error
 }
@@ -41,6 +47,7 @@ type traits struct {
 	name       string // in the log, as MILLRACE_BROKER spells it
 	partitions bool   // topics have partitions and offsets
 	inDatabase bool   // the outbox's database is the broker
+	deliveries int    // how many events a subscriber is taken to deliver at once, unless Parallelism says so
 }
 
 // source is a consumer's subscriber.
@@ -49,15 +56,15 @@ type source struct {
 	Stats      func(context.Context) ([]kafka.PartitionStats, error)
 }
 
-// broker is the only place that asks which broker a Config names.
-func (c Config) broker() broker {
+// broker is the only place that asks which broker a Config names. p may be nil if only validate is called.
+func (c Config) broker(p *Pipeline) broker {
 	switch {
 	case c.Transport != nil:
-		return &transportBroker{Transport: *c.Transport}
+		return &transportBroker{p: p, transport: *c.Transport}
 	case c.Broker == Postgres:
-		return &postgresBroker{}
+		return &postgresBroker{p: p}
 	}
-	return &kafkaBroker{}
+	return &kafkaBroker{p: p}
 }
 
 // refusal is a setting that a broker cannot obey.
@@ -76,4 +83,14 @@ func refuse(choice, with string, settings ...refusal) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// otherServices returns the settings for the consumers of other services, which only Kafka's offsets can vouch for.
+func (c Config) otherServices(reason string) []refusal {
+	return []refusal{
+		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, reason},
+		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, reason},
+		{"Upkeep.Retention.Peers", len(c.Upkeep.Retention.Peers) > 0, reason},
+		{"Upkeep.Retention.Readers", len(c.Upkeep.Retention.Readers) > 0, reason},
+	}
 }

@@ -20,7 +20,8 @@
 // [Pipeline.Endpoints] serves metrics and probes.
 //
 // A [Pipeline] puts the middleware in the right order and stops its parts in the right order. It is optional: every part also works
-// alone on your own router. A Pipeline uses Kafka, or [Postgres] alone; package router does the same on any broker.
+// alone on your own router. A Pipeline uses Kafka, [Postgres] alone, or any other broker that has a Watermill publisher and
+// subscriber: see [Transport].
 //
 // # Terms
 //

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/millrace-go/millrace/internal/views/ledgermetrics"
@@ -21,28 +20,28 @@ import (
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
 //	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s.
-//	              503 with the remedy while the database lacks a migration or a right without which events stop
+//	              503 with the remedy while the database lacks a migration or a right without which events stop.
+//	              503 while a Transport's Ping fails, or one of its subscriptions is down
 //
-// The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
+// The metrics go into your registerer. If that is a registry, such as prometheus.DefaultRegisterer, /metrics serves all of it. With nil,
+// or with a registerer that cannot be read, such as a result of prometheus.WrapRegistererWith, /metrics serves the pipeline's metrics
+// and those of Go and of the process. It does not add that wrapper's labels or prefix.
 //
 // /readyz does not call [Pipeline.Health]. If it did, one stuck partition would make the service unready, and block the rollout of the
 // fix.
-func (p *Pipeline) Endpoints(registry *prometheus.Registry) (http.Handler, error) {
-	if registry == nil {
-		registry = prometheus.NewRegistry()
-		registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	}
-	if err := p.register(registry); err != nil {
+func (p *Pipeline) Endpoints(registerer prometheus.Registerer) (http.Handler, error) {
+	registerer, served := withGatherer(registerer)
+	if err := p.register(registerer); err != nil {
 		return nil, fmt.Errorf("pipeline: endpoints: %w", err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(served, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
 	mux.HandleFunc("GET /readyz", p.ready)
 	return mux, nil
 }
 
-func (p *Pipeline) register(registry *prometheus.Registry) error {
+func (p *Pipeline) register(registry prometheus.Registerer) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.subscriberMetrics.Load() != nil {
@@ -98,14 +97,17 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	if p.broker.ready(ctx) != nil {
-		http.Error(w, "the broker is unreachable", http.StatusServiceUnavailable)
-		return
-	}
+	pinged := make(chan error, 1)
+	go func() { pinged <- p.broker.ping(ctx) }()
 	full, err := p.probe.Ask(ctx, p.db, func(ctx context.Context, conn *sql.Conn) error { return p.setup.Ask(ctx, conn) })
+	unreachable := <-pinged != nil
 	switch fault := p.setup.Fault(); {
 	case fault != nil && err == nil:
 		http.Error(w, fault.Error(), http.StatusServiceUnavailable)
+	case unreachable && err == nil: // the errors of a broker's client may have its password, so only the log gets them
+		http.Error(w, "the broker is unreachable: the log has the cause", http.StatusServiceUnavailable)
+	case !p.broker.subscribed() && err == nil:
+		http.Error(w, "a subscription to the broker is down: the log has the cause", http.StatusServiceUnavailable)
 	case full && err == nil:
 		http.Error(w, "ready, but the pool is full", http.StatusOK)
 	case full:

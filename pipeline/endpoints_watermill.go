@@ -12,7 +12,7 @@ import (
 // addRouterMetrics adds Watermill's metrics of the pipeline's router to a registry that may also get those of the user's router.
 // A registry accepts one set of labels for each name, and Watermill panics at a second. So the user's go first: the pipeline's are
 // registered only when its router starts.
-func addRouterMetrics(registry *prometheus.Registry, router *message.Router) {
+func addRouterMetrics(registry prometheus.Registerer, router *message.Router) {
 	builder := wmetrics.NewPrometheusMetricsBuilder(&yieldingRegistry{Registerer: registry}, "", "")
 	// Watermill registers the handlers' metric at once, and the others when a router starts. So the handlers' metric goes first,
 	// and reveals whether the user's labels differ.

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// healthTimeout limits the questions that Health asks PostgreSQL and Kafka.
+	// healthTimeout limits the questions that Health asks PostgreSQL and the broker.
 	healthTimeout = 2 * time.Second
 
 	// maxStandstill is how long a partition may have records waiting at one offset, and how long a send may be open.
@@ -33,8 +33,9 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
 //   - The events of this process have stopped because a migration or a database right is missing. Other missing rights are only logged.
 //   - The outbox's sequence returns numbers that were used before, so unsent events count as sent.
-//   - The consumers read a topic from Kafka, but its events are sent with PostgreSQL as the broker.
+//   - The consumers read a topic from another broker, but its events are sent with PostgreSQL as the broker.
 //   - The relay has no lease, its statements or sends fail, or a topic takes no events, such as a missing dead-letter topic.
+//   - A Transport's Ping fails, or one of its subscriptions is down. A Transport has no partitions or groups that Health could check.
 //   - A send of the relay has had no answer for 15 s.
 //   - A consumer cannot read, or one of its partitions has had records waiting at the same offset for 15 s. A paused consumer is
 //     healthy. A handler's time within its limit does not count, and neither does a wait for a rate limit or circuit breaker. These
@@ -77,7 +78,7 @@ func (p *Pipeline) Health(ctx context.Context) error {
 		})
 	}
 	var ofBroker error
-	asking.Go(func() { ofBroker = p.broker.ready(ctx) })
+	asking.Go(func() { ofBroker = p.broker.ping(ctx) })
 	shared := p.router.Health(ctx)
 	asking.Wait()
 	if isClosed(shared) {

@@ -26,6 +26,8 @@ func eachNumber(v reflect.Value, path string, visit func(path, name string, numb
 	for i := range v.NumField() {
 		switch field := v.Type().Field(i); {
 		case !field.IsExported():
+		case field.Anonymous:
+			eachNumber(v.Field(i), path, visit)
 		case v.Field(i).Kind() == reflect.Struct:
 			eachNumber(v.Field(i), path+field.Name+".", visit)
 		case v.Field(i).CanInt():

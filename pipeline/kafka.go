@@ -14,6 +14,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/database/eventlog"
+	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
@@ -30,7 +32,9 @@ type kafkaBroker struct {
 	metrics atomic.Pointer[metrics.KafkaCollector] // nil before Endpoints
 }
 
-func (*kafkaBroker) traits() traits { return traits{name: "kafka", partitions: true} }
+func (*kafkaBroker) traits() traits {
+	return traits{name: "kafka", partitions: true, deliveries: defaultParallelism}
+}
 
 func (*kafkaBroker) validate(c Config) error {
 	switch {
@@ -49,8 +53,24 @@ func (*kafkaBroker) validate(c Config) error {
 	return errors.Join(errs...)
 }
 
-func (b *kafkaBroker) attach(p *Pipeline, config *router.Config) (err error) {
-	b.p = p
+func (b *kafkaBroker) newRouter(config router.Config) (*router.Router, error) {
+	if err := b.complete(&config); err != nil {
+		return nil, fmt.Errorf("pipeline: %w", err)
+	}
+	r, err := router.New(b.p.db, config, b.p.logger)
+	switch {
+	case err == nil:
+		home.SetKafka(r.Outbox(), b.p.config.Connection.Brokers)
+		return r, nil
+	case config.Publisher != nil:
+		return nil, errors.Join(prefixed(err), config.Publisher.Close())
+	}
+	return nil, prefixed(err)
+}
+
+// complete adds the publisher and the tracer to the router's settings, and the defaults that need the database to the pipeline's.
+func (b *kafkaBroker) complete(config *router.Config) (err error) {
+	p := b.p
 	if config.Tracer != nil {
 		config.Tracer = kafkaTracer{config.Tracer}
 	}
@@ -84,6 +104,10 @@ func (p *Pipeline) composeReceipts(relay *outbox.SubscriberConfig) error {
 	}, p.logger)
 	p.receipts = loop.Group{receipts}
 	return err
+}
+
+func (b *kafkaBroker) checkStored(ctx context.Context) error {
+	return eventlog.Require(ctx, b.p.db, b.p.config.Schema, false)
 }
 
 // source returns a member of the consumer's group.
@@ -138,11 +162,12 @@ func (b *kafkaBroker) collectors() ([]prometheus.Collector, error) {
 	return []prometheus.Collector{collector}, nil
 }
 
-// ready never fails, because a service can take requests while Kafka is down. Health reports the outage.
-func (*kafkaBroker) ready(context.Context) error { return nil }
+func (*kafkaBroker) ping(context.Context) error { return nil }
+
+func (*kafkaBroker) subscribed() bool { return true }
 
 func (b *kafkaBroker) close() error {
-	if collector := b.metrics.Load(); collector != nil {
+	if collector := b.metrics.Swap(nil); collector != nil {
 		return collector.Close()
 	}
 	return nil

@@ -15,7 +15,7 @@ import (
 //	err := p.Listen(priceChanged.Listen(cache.Forget))
 //
 // A listener starts at the first record whose timestamp is not before this call. So fill your cache after Listen, and no later
-// change is missed. Health does not check listeners.
+// change is missed. Health does not check listeners. With a Transport, Listen is refused.
 func (p *Pipeline) Listen(listeners ...handlers.Listener) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -238,11 +238,9 @@ func TestBehindAPoolerTheHookAlsoServesTheDirectURL(t *testing.T) {
 	}
 }
 
-func TestNewRefusesTheSettingsOfOpen(t *testing.T) {
+func TestNewRefusesBeforeConnect(t *testing.T) {
 	t.Parallel()
 	db := testkit.DB(t)
-	_, err := pipeline.New(db, pipeline.Config{Broker: pipeline.Postgres, Migrate: true}, nil)
-	require.ErrorContains(t, err, "Migrate needs Open")
-	_, err = pipeline.New(db, pipeline.Config{Broker: pipeline.Postgres, BeforeConnect: new(vault).login}, nil)
+	_, err := pipeline.New(db, pipeline.Config{Broker: pipeline.Postgres, BeforeConnect: new(vault).login}, nil)
 	require.ErrorContains(t, err, "BeforeConnect needs Open")
 }

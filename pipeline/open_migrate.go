@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
@@ -11,6 +12,19 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 	"github.com/millrace-go/millrace/outbox"
 )
+
+// migrateTimeout limits Config.Migrate in New, which has no context.
+const migrateTimeout = time.Minute
+
+func (p *Pipeline) migrateInTime() error {
+	ctx, cancel := context.WithTimeout(context.Background(), migrateTimeout)
+	defer cancel()
+	err := p.checkDatabase(ctx, true)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf(`Migrate has not finished within %s (%w): run "millrace migrate up", or call migrations.Up with a longer context`, migrateTimeout, err)
+	}
+	return err
+}
 
 // requireMigrations fails if a migration is pending, or applies it with Migrate. If none is pending, it takes no lock and needs no
 // owner's rights.

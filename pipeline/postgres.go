@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
@@ -29,7 +30,9 @@ type postgresBroker struct {
 	log *pgbroker.Broker
 }
 
-func (*postgresBroker) traits() traits { return traits{name: string(Postgres), inDatabase: true} }
+func (*postgresBroker) traits() traits {
+	return traits{name: string(Postgres), inDatabase: true, deliveries: defaultParallelism}
+}
 
 // validate refuses the settings that would change which events a consumer gets, or what is in them.
 func (*postgresBroker) validate(c Config) error {
@@ -39,17 +42,13 @@ func (*postgresBroker) validate(c Config) error {
 		oneDatabase = "only consumers of this database can read the events"
 	)
 	s := c.Subscriber
-	errs := []error{refuse("Broker", "Postgres", []refusal{
+	errs := []error{refuse("Broker", "Postgres", append([]refusal{
 		{"Brokers", len(c.Connection.Brokers) > 0, "a pipeline has one broker"},
 		{"Publisher.Marshaler", c.Publisher.Marshaler != nil, asWritten},
 		{"Subscriber.Unmarshaler", s.Unmarshaler != nil, asWritten},
 		{"Subscriber.StartOffsets", len(s.StartOffsets) > 0, noOffsets},
 		{"Subscriber.OffsetStore", s.OffsetStore != nil, noOffsets},
-		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, oneDatabase},
-		{"Upkeep.Ledger.Readers", len(c.Upkeep.Ledger.Readers) > 0, oneDatabase},
-		{"Upkeep.Retention.Peers", len(c.Upkeep.Retention.Peers) > 0, oneDatabase},
-		{"Upkeep.Retention.Readers", len(c.Upkeep.Retention.Readers) > 0, oneDatabase},
-	}...)}
+	}, c.otherServices(oneDatabase)...)...)}
 	if s.Start != "" && s.Start != kafka.StartOldest && s.Start != kafka.StartNewest {
 		errs = append(errs, fmt.Errorf("Subscriber: Start: %q is neither %q nor %q", s.Start, kafka.StartOldest, kafka.StartNewest))
 	}
@@ -68,14 +67,24 @@ func forPostgres(consumer string, c kafka.SubscriberConfig) pgbroker.SubscriberC
 	}
 }
 
-func (b *postgresBroker) attach(p *Pipeline, config *router.Config) (err error) {
-	b.p = p
-	relay := p.config.Forwarder.Outbox
-	b.log, err = pgbroker.New(p.db, pgbroker.Config{Schema: p.config.Schema, DirectURL: relay.DirectURL, ReadDirectLogin: relay.ReadDirectLogin}, p.logger)
-	if err == nil && !p.config.ConsumeOnly {
+// ignored names nothing, because a service may keep its settings for a later switch to Kafka.
+func (*postgresBroker) ignored(Config) error { return nil }
+
+func (b *postgresBroker) newRouter(config router.Config) (r *router.Router, err error) {
+	p, relay := b.p, config.Forwarder.Outbox
+	b.log, err = pgbroker.New(p.db, pgbroker.Config{Schema: config.Schema, DirectURL: relay.DirectURL, ReadDirectLogin: relay.ReadDirectLogin}, p.logger)
+	if err != nil {
+		return nil, fmt.Errorf("pipeline: %w", err)
+	}
+	if !config.ConsumeOnly {
 		config.Publisher = b.log.Publisher()
 	}
-	return err
+	r, err = router.New(p.db, config, p.logger)
+	return r, prefixed(err)
+}
+
+func (b *postgresBroker) checkStored(ctx context.Context) error {
+	return eventlog.Require(ctx, b.p.db, b.p.config.Schema, true)
 }
 
 // source reports each topic as one partition, so that Health and the metrics serve both brokers.
@@ -107,7 +116,8 @@ func (b *postgresBroker) collectors() ([]prometheus.Collector, error) {
 	return []prometheus.Collector{cursors}, err
 }
 
-// ready never fails, because the probes ask the database anyway.
-func (*postgresBroker) ready(context.Context) error { return nil }
+func (*postgresBroker) ping(context.Context) error { return nil }
+
+func (*postgresBroker) subscribed() bool { return true }
 
 func (*postgresBroker) close() error { return nil }

@@ -32,10 +32,14 @@ type UpkeepConfig struct {
 	// Retention says how long rows are kept, 14 days by default. The pipeline sets its fields Schema and Yield. By default, its
 	// functions Committed, UnreadSince and Retained ask Kafka, so that an inbox row stays as long as Kafka could deliver its record
 	// again. With Postgres as the broker, the consumers' stored read positions decide instead.
+	//
+	// A Transport cannot be asked. Set TopicRetention to the time for which your broker keeps messages, so that Inbox is checked
+	// against it. However long a consumer is stopped, the rows of its last hour of work stay, because their messages may come again.
 	Retention retention.Config
 
 	// Ledger says what a reconciliation compares. The pipeline sets its Schema. Its Connection defaults to the pipeline's.
 	// Set its Peers or Readers if other services read your topics. Retention then waits for their consumers.
+	// With a Transport, the pipeline sets OtherBroker, and refuses Peers and Readers.
 	Ledger ledger.Config
 
 	// Interval is the time between two reconciliations. An event is deleted only after one has seen it. Default 1 hour.

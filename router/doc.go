@@ -8,5 +8,6 @@
 //	err = r.Run(ctx)
 //
 // A [Router] puts the middleware in the right order and stops its parts in the right order. The package builds no broker's client.
-// On Kafka or PostgreSQL alone, use package pipeline, which wraps it. [Mount] adds the same consumers to a Watermill router of your own.
+// Package pipeline wraps it, and adds migrations, reconciliation, metrics and probes on any broker. Prefer it, unless your program must
+// link no Kafka client. [Mount] adds the same consumers to a Watermill router of your own.
 package router

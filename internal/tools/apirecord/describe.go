@@ -170,13 +170,22 @@ func describeType(name *types.TypeName, qualify types.Qualifier) []string {
 		return append([]string{types.ObjectString(name, qualify)}, methods(name, qualify)...)
 	}
 	lines := []string{"type " + types.TypeString(name.Type(), qualify) + " struct"}
+	return slices.Concat(lines, fields(name, structure, qualify), methods(name, qualify))
+}
+
+// fields describes the exported fields of a struct, with those of the structs that it embeds: a user sets them all in the same way.
+func fields(name *types.TypeName, structure *types.Struct, qualify types.Qualifier) (lines []string) {
 	for field := range structure.Fields() {
-		if field.Exported() {
-			described := strings.TrimPrefix(types.ObjectString(field, qualify), "field ")
-			lines = append(lines, fmt.Sprintf("field (%s) %s", name.Name(), described))
+		if found, _, _ := types.LookupFieldOrMethod(name.Type(), true, name.Pkg(), field.Name()); found != field || !field.Exported() {
+			continue // an outer field hides it, or users cannot name it
+		}
+		described := strings.TrimPrefix(types.ObjectString(field, qualify), "field ")
+		lines = append(lines, fmt.Sprintf("field (%s) %s", name.Name(), described))
+		if embedded, isStruct := field.Type().Underlying().(*types.Struct); isStruct && field.Embedded() {
+			lines = append(lines, fields(name, embedded, qualify)...)
 		}
 	}
-	return append(lines, methods(name, qualify)...)
+	return lines
 }
 
 // isInternal reports whether an alias names a type of an internal package. Users know that type only by the alias, so the record

@@ -58,7 +58,7 @@ func (c *Check) findStall(ctx context.Context, on postgres.Querier) (stall, err 
 		}
 		return nil, nil
 	}
-	if !uses.Kafka || !uses.Consumer {
+	if !uses.Outside || !uses.Consumer {
 		return nil, nil
 	}
 	if inUse, err := eventlog.InUse(ctx, on, c.schema); err != nil || !inUse {
@@ -69,7 +69,7 @@ func (c *Check) findStall(ctx context.Context, on postgres.Querier) (stall, err 
 	if err != nil || logged == "" {
 		return nil, err
 	}
-	return fmt.Errorf("%w: the consumers read Kafka, but PostgreSQL is the broker of this outbox, and has the events of %s: set the broker to postgres",
+	return fmt.Errorf("%w: the consumers read another broker, but PostgreSQL is the broker of this outbox, and has the events of %s: set the broker to postgres",
 		eventlog.ErrOtherBroker, logged), nil
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/millrace-go/millrace/kafka"
 )
 
-// ignoredOfKafka names each setting that has no effect, and the field to use instead. It omits what the router logs itself.
-func (c Config) ignoredOfKafka() error {
+// ignored names each setting that has no effect, and the field to use instead. It omits what the router logs itself.
+func (*kafkaBroker) ignored(c Config) error {
 	var errs []error
 	used := c
 	used.setDefaults()
