@@ -20,7 +20,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/examples/brokers/rabbitmq"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
-	"github.com/millrace-go/millrace/pipeline"
 )
 
 // rabbitMQServer comes with Debian's package rabbitmq-server. The program of that name on PATH would change to another user.
@@ -80,9 +79,16 @@ func TestAConsumerMovesOnRabbitMQ(t *testing.T) {
 
 func TestAConsumerThatIsNotListedIsRefusedOnRabbitMQ(t *testing.T) {
 	t.Parallel()
-	p := rig{database{t, testkit.Migrated(t)}, rabbitmq.Connect, startRabbitMQ(t).url, "orders"}.pipeline(pipeline.Config{})
-	require.NoError(t, p.Handle("late", "orders", succeed))
-	require.ErrorContains(t, p.Run(t.Context()), "list late as a consumer of topic orders")
+	transport, err := rabbitmq.Connect(startRabbitMQ(t).url, map[string][]string{"orders": {"mails"}, "payments": {"late"}}, watermill.NopLogger{})
+	require.NoError(t, err)
+	defer transport.Publisher.Close()
+	late, err := transport.Subscriber("late")
+	require.NoError(t, err)
+	defer late.Close()
+	_, err = late.Subscribe(t.Context(), "orders")
+	require.ErrorContains(t, err, "list late as a consumer of topic orders")
+	_, err = late.Subscribe(t.Context(), "payments")
+	require.NoError(t, err)
 }
 
 // startRabbitMQ starts a broker and its own Erlang port mapper. Both listen on loopback and end with the test.

@@ -28,8 +28,7 @@ const (
 	// NoTransaction runs the handler again. It is also how long a process that ends during a delivery delays its consumer.
 	ackWait = 30 * time.Second
 
-	// headerRoom covers the separators of NATS headers, which the outbox does not count.
-	headerRoom = 4 << 10
+	headerRoom = 4 << 10 // for the separators of NATS headers, which the outbox does not count
 )
 
 // Connect creates a stream for each key of topics. An existing stream keeps its settings, also its MaxAge: check that it is on

@@ -26,8 +26,7 @@ func Connect(url string, logger watermill.LoggerAdapter) (*pipeline.Transport, e
 		return nil, errors.New("the address of Redis cannot be parsed: write redis://host:6379") // err would repeat the password
 	}
 	options.ContextTimeoutEnabled = true // so that Ping ends in time
-	client := redis.NewClient(options)
-	// The publisher closes the client. The pipeline closes it last, so the subscribers can share the client.
+	client := redis.NewClient(options)   // the publisher closes it, after the subscribers
 	publisher, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: client}, logger)
 	if err != nil {
 		return nil, errors.Join(err, client.Close())
