@@ -6,6 +6,7 @@
 // The tests use only the exported API, so a changed line is a change that users can see.
 // The table runs on Kafka, and with PostgreSQL as the broker. A third chain, on watermill-kafka, runs the scenarios that need no DeadLetter.
 // A consumer with NoTransaction runs those that need neither a transaction nor routes.
+// Middleware and NoTransaction run the outcomes again with Types.
 // publishing_test.go has a second table, with each way in which a handler can publish.
 //
 //	go test -tags gate ./integration/parity

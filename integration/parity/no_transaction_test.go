@@ -95,7 +95,7 @@ func (s scenario) withoutTransaction() scenario {
 func (r *run) withoutTransaction() testkit.Component {
 	r.names = append(r.names, "attempt applied", "attempt", header.SpareID("a", r.topic, record("b").Value), "derived:SPARE")
 	p := r.newPipeline(r.sharedConfig())
-	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{NoTransaction: true, Park: &r.park, DebeziumRouter: r.debezium})
+	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{NoTransaction: true, Park: &r.park, DebeziumRouter: r.debezium, Types: r.types})
 	require.NoError(r.t, err)
 	rt := r.ownRouter()
 	rt.AddMiddleware(p.Middleware)

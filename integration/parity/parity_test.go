@@ -30,6 +30,7 @@ type scenario struct {
 	outer       []message.HandlerMiddleware            // on Watermill's router
 	inner       func(r *run) message.HandlerMiddleware // around the handler
 	debezium    bool                                   // the consumer reads the records of Debezium's outbox router
+	types       []string                               // the Types of Middleware and NoTransaction
 	returns     bool                                   // Handle becomes HandleWithEvents
 	hooksPanic  bool
 	showContext bool // note what the contexts and messages carry

@@ -182,7 +182,7 @@ func (r *run) sharedConfig() pipeline.Config {
 // onMiddleware puts a pipeline's Middleware around the route of On.
 func (r *run) onMiddleware() testkit.Component {
 	p := r.newPipeline(r.sharedConfig())
-	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{Park: &r.park, DebeziumRouter: r.debezium}) // Park instead of the day
+	events, err := p.SubscriberWith(r.name, handlers.ConsumerConfig{Park: &r.park, DebeziumRouter: r.debezium, Types: r.types}) // Park instead of the day
 	require.NoError(r.t, err)
 	rt, handler := r.ownRouter(), r.routed()
 	r.outbox = p.Outbox()

@@ -24,7 +24,7 @@
 //	follow_up.go    the events that a handler writes
 //	call_state.go   rate limits, and calls to other systems
 //	skips.go        events without a route
-//	types.go        the same for a user's router
+//	types.go        events that a user's router does not want
 //	slice_taker.go  several events in one call of a handler
 //	crash_guard.go  events that crash the process
 //

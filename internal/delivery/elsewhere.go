@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -74,18 +75,21 @@ func eventRoutedElsewhere(err error, eventID string) *roster.Unrouted {
 }
 
 // parkForOtherProcess parks an event for the process that knows its type and format.
-func (s *Settler) parkForOtherProcess(d *Delivery, eventType string) error {
+func (s *Settler) parkForOtherProcess(d *Delivery, left Result) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
+	if s.keepsOrderWhenLeft(d, left) {
+		ctx = columns.InOrder(ctx) // the event has no key, and blocks the topic's placeholder key instead (park_keyless.go)
+	}
 	e := d.toStore(nil)
-	outcome, err := s.store.Leave(ctx, e, eventType)
+	outcome, err := s.store.Leave(ctx, e, left.Type)
 	if err != nil {
 		return fmt.Errorf("middleware: park: %w", err)
 	}
 	s.forgetFailures(d)
 	switch outcome {
 	case inbox.Parked:
-		s.Logger.Debug("Event is parked for a process that knows its type and format", logFields(e, watermill.LogFields{"event_type": eventType}))
+		s.Logger.Debug("Event is parked for a process that knows its type and format", logFields(e, watermill.LogFields{"event_type": left.Type}))
 		s.reportStored(d, inbox.StateParked, "")
 	case inbox.Blocked:
 		s.reportStored(d, inbox.StateBlocked, "")

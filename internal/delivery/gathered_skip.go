@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/transport"
 )
@@ -85,6 +86,9 @@ func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 func (c *Consumer) simpleSkip(d *Delivery) (eventType string, ok bool) {
 	middlewareMustSeeIt := !c.gathers
 	if middlewareMustSeeIt || d.Refusal(c.effect.RequireEventID) != nil { // a refused event, such as an undecodable one, is no skip
+		return "", false
+	}
+	if !postgres.IsASCII(d.OtherRowID) { // the database's encoding might lack a character, and that would fail the statement for all
 		return "", false
 	}
 	return c.config.Routes.skips.insertableType(d)

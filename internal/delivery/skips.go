@@ -18,22 +18,17 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/gather"
 	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
-
-// maxLoggedTypes limits how many skipped types of a topic are remembered. Their names come from other programs.
-const maxLoggedTypes = 100
 
 // gatherTime is how long a skip waits for others. It counts from the fetch of the record. Otherwise, behind router middleware that passes
 // one message at a time, each skip would wait for the whole time.
@@ -46,21 +41,19 @@ type (
 
 // skips records the skips of a consumer's topic. It is safe for concurrent use.
 type skips struct {
+	*typeLog
+
 	routes route.Table
 	topic  string
-	logger watermill.LoggerAdapter
 
 	// declare sets these. Without them, no skip is recorded.
 	consumer string
 	process  *roster.Process // knows the routes of the consumer's other processes
 	gatherer *gatherer       // combines the rows of skips into one INSERT
-
-	mu      sync.Mutex
-	skipped map[string]bool // the types that have been skipped
 }
 
 func newSkips(routes route.Table, topic string, logger watermill.LoggerAdapter) *skips {
-	return &skips{routes: routes, topic: topic, logger: logger, skipped: map[string]bool{}}
+	return &skips{routes: routes, topic: topic, typeLog: newTypeLog(routes, logger)}
 }
 
 func (s *skips) declare(consumer string, process *roster.Process) {
@@ -112,6 +105,9 @@ func (s *skips) insertableType(d *Delivery) (eventType string, ok bool) {
 	if d.event.Replayed || d.event.Returned.RecordID != "" { // a handler may have attempted it
 		return "", false
 	}
+	if d.isPoison() { // its row must name the original's topic too: see notePoisonCopy
+		return "", false
+	}
 	_ = guard.Catch("TypeOf", func() { // a marshaler that panics does so again in the attempt
 		found, name, err := s.routes.Lookup(d.Message)
 		eventType = name
@@ -123,7 +119,7 @@ func (s *skips) insertableType(d *Delivery) (eventType string, ok bool) {
 // join adds a skip to the next shared statement. before is the previous skip of its key, or nil. join returns nil if the event needs its own
 // transaction.
 func (s *skips) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
-	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload}
+	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload, OtherID: d.OtherRowID}
 	return s.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
 }
 
@@ -155,26 +151,4 @@ func (s *skips) withoutPresumed(ctx context.Context, events []roster.Unrouted) [
 		p := roster.PresumedIn(ctx, s.consumer, e.EventID)
 		return p.Inserted() && p.Type == e.Type
 	})
-}
-
-// noteSkipped logs each type once, because a misspelt Type would otherwise lose events without a trace.
-func (s *skips) noteSkipped(name string) {
-	name = name[:min(len(name), naming.MaxIDLength)]
-	s.mu.Lock()
-	first := !s.skipped[name] && len(s.skipped) < maxLoggedTypes
-	if first {
-		s.skipped[name] = true
-	}
-	s.mu.Unlock()
-	if first {
-		s.logger.Info("Events of this type are skipped, because the consumer has no route for it", watermill.LogFields{"event_type": name})
-	}
-}
-
-// hasSkipped reports whether an event of this type has really been skipped before. Only then is a skip presumed. Middleware may rename every
-// event of a type, and each presumption would then cost a correction.
-func (s *skips) hasSkipped(eventType string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.skipped[eventType]
 }

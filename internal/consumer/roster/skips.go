@@ -118,6 +118,7 @@ func Attempted(ctx context.Context) bool { return ctx.Value(attemptedKey{}) != n
 type Unrouted struct {
 	EventID, Type string
 	Attempted     bool // a handler has had it
+	Unnamed       bool // no live process names its type, so only a route without a type can take it
 }
 
 // Skip marks the rows of events as skipped, in the transaction that has made them done. It returns the events that a live process
@@ -134,7 +135,7 @@ func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Entry, events []Unrout
 		ids, types = append(ids, e.EventID), append(types, name)
 	}
 	p.mu.Unlock()
-	kept, err = postgres.Collect(ctx, tx, func(e *Unrouted) []any { return []any{&e.EventID, &e.Type, &e.Attempted} },
+	kept, err = postgres.Collect(ctx, tx, func(e *Unrouted) []any { return []any{&e.EventID, &e.Type, &e.Attempted, &e.Unnamed} },
 		p.skip, s.Consumer, s.Topic, ids, types, pq.Array(s.Types), pq.Array(ownSteps))
 	if postgres.Unencodable(err) && len(events) == 1 { // the next attempt stores the type in ASCII
 		p.mu.Lock()

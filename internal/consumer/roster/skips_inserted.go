@@ -27,6 +27,7 @@ type Arrival struct {
 	EventID, Type string
 	Delivery      event.Delivery
 	Payload       []byte
+	OtherID       string // under which the event may have a row already; usually empty
 }
 
 // InsertsSkip reports whether the row of an event without a route may be inserted as a skip. If not, Skip knows what to do.
@@ -49,16 +50,16 @@ func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
 func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, events []Arrival) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	rows, types := columns.For(len(events)), make(pq.StringArray, len(events))
+	rows, types, otherIDs := columns.For(len(events)), make(pq.StringArray, len(events)), make(pq.StringArray, len(events))
 	for i, e := range events {
 		rows.Set(i, e.EventID, e.Delivery, true, e.Payload)
-		types[i] = e.Type
+		types[i], otherIDs[i] = e.Type, e.OtherID
 	}
 	var inserted pq.StringArray
 	err := p.atReadCommitted(ctx, func(on postgres.Querier) (ran bool, err error) {
 		err = postgres.QueryRow(ctx, on, postgres.Statement(insertSkipsSQL, p.schema),
 			postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(skipsLockTimeout), consumer, topic,
-			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes).Scan(&ran, &inserted)
+			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes, otherIDs).Scan(&ran, &inserted)
 		return ran, err
 	})
 	if err = postgres.Confirmed(ctx, err); err != nil {

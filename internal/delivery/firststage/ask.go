@@ -75,14 +75,6 @@ func (a *asker) needsWork(d *delivery.Delivery, id *rowID, place keyPlace, handl
 	}
 }
 
-// isSurelyNew reports whether isNew says so without an error. The attempt asks again about any other event, and reports the error.
-func (a *asker) isSurelyNew(d *delivery.Delivery, id *rowID, place keyPlace) bool {
-	permit := d.TakeStatementPermit()
-	defer permit.Give()
-	isNew, err := a.isNew(d.Context(), d.Event(), id.uuid, place)
-	return isNew && err == nil
-}
-
 // isNew reports whether the inbox has no row under the event's id or under uuid, which may be "", and the event's key is not blocked.
 func (a *asker) isNew(ctx context.Context, e inbox.Event, uuid string, place keyPlace) (bool, error) {
 	own := transport.Waiting{ID: e.ID, Key: e.Delivery.Key, UUID: uuid, Offset: e.Delivery.Offset}

@@ -10,18 +10,6 @@ import (
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-// mayGather reports whether a skip may be offered to the statement that skips share. That statement leaves out an event whose id has a
-// row. But it would miss a row under the message's UUID, from a time when the consumer had transactions.
-func (v *visit) mayGather() bool {
-	switch {
-	case v.place.position == nil:
-		return false
-	case v.id.uuid == "":
-		return true
-	}
-	return v.subscription.config.Outage.Wait(v.d.Context()) == nil && v.subscription.asker.isSurelyNew(&v.d, &v.id, v.place)
-}
-
 // skip ends the attempt of an event that needs work, and has none of the consumer's types. The core's transaction records the skip, or finds
 // that the event must be parked for another process, or become a dead letter.
 func (v *visit) skip(effect *delivery.Effect) (delivery.Result, error) {

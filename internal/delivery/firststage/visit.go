@@ -59,7 +59,8 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	// All partitions run at once, and many messages may have stepped aside. Without a limit, they could use up the server's connections.
 	d.StatementPermits = v.place.statementPermits()
 	v.id.choose(d, &v.subscription.table)
-	if v.skips = v.subscription.config.Routes.Skips(d); v.skips && v.mayGather() {
+	if v.skips = v.subscription.config.Routes.Skips(d); v.skips {
+		d.OtherRowID = v.id.uuid // from a time when the consumer had transactions
 		return v.subscription.core.GatherOr(d, v.deliverAlone)
 	}
 	if err := delivery.AwaitSkips(d.Context()); err != nil {

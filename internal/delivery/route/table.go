@@ -87,7 +87,9 @@ func (t Table) HasCalls() bool {
 // message has no type either, the error is permanent.
 func (t Table) Lookup(msg *message.Message) (route *Route, eventType string, err error) {
 	defaultType := TypeOf(msg)
-	eventType = defaultType
+	if slices.ContainsFunc(t, func(route *Route) bool { return route.TypeOf == nil }) {
+		eventType = defaultType // otherwise a skip gets a marshaler's name, which is the one that a later route would have
+	}
 	var catchAll *Route
 	for _, route := range t {
 		if route.Type == "" {
@@ -103,6 +105,7 @@ func (t Table) Lookup(msg *message.Message) (route *Route, eventType string, err
 		}
 		eventType = cmp.Or(eventType, name) // without a match, report the first type that was found
 	}
+	eventType = cmp.Or(eventType, defaultType)
 	if catchAll == nil && eventType == "" {
 		return nil, "", event.Permanent(fmt.Errorf("handlers: %w", errNoType))
 	}
