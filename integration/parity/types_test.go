@@ -28,7 +28,7 @@ var otherTypes = []scenario{
 	},
 	{
 		name: "skip-behind-a-parked-event", handle: fails("a", errBroken), retry: noRetries, park: parking(2, inbox.Block),
-		racing: []string{"spans", "outer a", "outer c"},
+		racing: []string{"spans"},
 		play: func(r *run) {
 			r.deliver(record("a"), ofOtherType("b"), record("c"))
 			r.mended.Store(true)
@@ -37,12 +37,14 @@ var otherTypes = []scenario{
 		want: []line{
 			see("calls", "a; a; c"),
 			see("effects", "a; c"),
-			see("inbox", "a done attempts=2 rounds=1, b done attempts=1, c done attempts=1"),
+			see("inbox", "a done attempts=2, b done attempts=1, c done attempts=1"),
 			see("committed", "3"),
 			see("hooks a", "parked transient; applied"),
 			see("hooks b", "blocked; applied"),
 			see("hooks c", "blocked; applied"),
+			see("outer a", "topic nil; inbox nil"),
 			see("outer b", "", but(on, "topic nil; inbox nil")),
+			see("outer c", "topic nil; inbox nil"),
 		},
 	},
 }
