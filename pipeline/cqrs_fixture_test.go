@@ -45,6 +45,12 @@ func (unclosed) Close() error { return nil }
 
 func newAgency(t *testing.T) *agency {
 	t.Helper()
+	return newAgencyOn(t, "")
+}
+
+// newAgencyOn uses the Pub/Sub as the pipeline's Transport if broker is empty.
+func newAgencyOn(t *testing.T, broker pipeline.Broker) *agency {
+	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "create table seat (n serial, note text unique)")
 	a := &agency{
@@ -52,9 +58,11 @@ func newAgency(t *testing.T) *agency {
 		router: message.NewDefaultRouter(watermill.NopLogger{}), marshaler: cqrs.JSONMarshaler{}, log: &testkit.Log{},
 	}
 	config := pipeline.Config{NoDeadLetterRecords: true, Retry: middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}}
-	config.Transport = &pipeline.Transport{
-		Publisher:  a.broker,
-		Subscriber: func(string) (message.Subscriber, error) { return unclosed{a.broker}, nil },
+	if config.Broker = broker; broker == "" {
+		config.Transport = &pipeline.Transport{
+			Publisher:  a.broker,
+			Subscriber: func(string) (message.Subscriber, error) { return unclosed{a.broker}, nil },
+		}
 	}
 	var err error
 	a.p, err = pipeline.Open(t.Context(), dsn+"&pool_max_conns=2", config, a.log)

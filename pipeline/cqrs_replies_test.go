@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/pipeline"
 )
 
 var bothModes = map[string]handlers.ConsumerConfig{"transactional": {}, "at least once": {NoTransaction: true}}
@@ -155,6 +156,23 @@ func TestACallerHearsNothingOfAnAttemptThatTheDatabaseHasRefused(t *testing.T) {
 			require.Equal(t, 1, a.replies())
 		})
 	}
+}
+
+func TestAListenerBringsTheRepliesOnPostgreSQLAlone(t *testing.T) {
+	t.Parallel()
+	a := newAgencyOn(t, pipeline.Postgres)
+	backend, err := requestreply.NewPubSubBackend(requestreply.PubSubBackendConfig{
+		Publisher:              a.p.Publisher(),
+		SubscriberConstructor:  func(requestreply.PubSubBackendSubscribeParams) (message.Subscriber, error) { return a.broker, nil },
+		GeneratePublishTopic:   func(requestreply.PubSubBackendPublishParams) (string, error) { return "replies", nil },
+		GenerateSubscribeTopic: func(requestreply.PubSubBackendSubscribeParams) (string, error) { return "replies", nil },
+	}, requestreply.BackendPubsubJSONMarshaler[string]{})
+	require.NoError(t, err)
+	require.NoError(t, a.p.Listen(handlers.Listener{Topic: "replies", Handler: func(msg *message.Message) error { return a.broker.Publish("replies", msg) }}))
+	a.onCommands(handlers.NewCQRS(a.p, handlers.CQRSConfig{}), a.commandConfig(),
+		requestreply.NewCommandHandlerWithResult("book", backend, func(context.Context, *bookSeat) (string, error) { return "seat 7", nil }))
+	a.start()
+	require.Equal(t, "seat 7", a.ask(backend, bookSeat{"1"})())
 }
 
 func TestAHandlerThatPassesOnAnErrorReplyKeepsItsWrites(t *testing.T) {

@@ -38,10 +38,9 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 	}
 
 	router.AddMiddleware(p.Middleware)
-	processorConfig.SubscriberConstructor = func(h cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-		return p.SubscriberWith(h.HandlerName, handlers.ConsumerConfig{NoTransaction: s.FirstStage})
-	}
-	processor, err := cqrs.NewEventProcessorWithConfig(router, processorConfig)
+	processorConfig.SubscriberConstructor = nil // each consumer gets the name of its handler
+	consumers := handlers.NewCQRS(p, handlers.CQRSConfig{Consumer: handlers.ConsumerConfig{NoTransaction: s.FirstStage}})
+	processor, err := consumers.NewEventProcessor(router, processorConfig)
 	if err != nil {
 		return err
 	}
