@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/require"
 
@@ -229,4 +230,13 @@ func TestUpkeepOnATransportReconcilesAndThenDeletes(t *testing.T) {
 		last := p.ReconciliationStats().Last
 		return fmt.Sprint(last.Broker, " ", last.Balanced)
 	}, "other true")
+}
+
+func TestATransportsPublisherThatLosesEventsIsRefused(t *testing.T) {
+	t.Parallel()
+	publisher, err := wkafka.NewPublisher(wkafka.PublisherConfig{Brokers: testkit.Kafka(t)}, nil)
+	require.NoError(t, err)
+	defer publisher.Close()
+	_, err = pipeline.New(testkit.DB(t), pipeline.Config{Transport: &pipeline.Transport{Publisher: publisher}}, nil)
+	require.ErrorContains(t, err, "RequiredAcks")
 }
