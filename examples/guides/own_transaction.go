@@ -16,16 +16,10 @@ import (
 // TxKey is the context key under which an application's repositories look for their transaction.
 type TxKey struct{}
 
-// poolKey is the context key of the pool on which InTransaction has begun or joined the transaction.
-type poolKey struct{}
-
 // InTransaction replaces the function with which those repositories begin or reuse a transaction. It begins one on db, their own pool.
-// In a handler it joins the handler's transaction instead, and fails if that is weaker than level.
-func InTransaction(ctx context.Context, p Millrace, db *sql.DB, level sql.IsolationLevel, fn func(context.Context) error) error {
-	if _, open := event.TxFromContext(ctx); open && ctx.Value(poolKey{}) != db {
-		db = p.DB() // a handler's transaction belongs to the pipeline's pool
-	}
-	ctx = context.WithValue(ctx, poolKey{}, db) // for nested calls
+// In a handler it joins the handler's transaction instead, and fails if that is weaker than level, or has another
+// database, role or search_path than db.
+func InTransaction(ctx context.Context, db *sql.DB, level sql.IsolationLevel, fn func(context.Context) error) error {
 	return outbox.TxConfig{Isolation: level}.JoinTx(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
 		return fn(context.WithValue(ctx, TxKey{}, tx))
 	})

@@ -77,7 +77,7 @@ func inSecondStage(r *shopReplica) {
 	t := r.site.t
 	r.open()
 	r.inTx = func(ctx context.Context, fn func(context.Context) error) error {
-		return guides.InTransaction(ctx, r.p, r.db, sql.LevelReadCommitted, fn)
+		return guides.InTransaction(ctx, r.db, sql.LevelReadCommitted, fn)
 	}
 	var failed sync.Map
 	bill := func(msg *message.Message) error {
