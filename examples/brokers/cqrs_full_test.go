@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill-redisstream/pkg/redisstream"
+	"github.com/ThreeDotsLabs/watermill/message"
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
@@ -43,18 +46,19 @@ func TestTheAgencyMovesAndReturnsInRollingDeploys(t *testing.T) {
 	moved := a.start("after", "both", 20)
 	a.await("count(*) = 20 from millrace.outbox where partition_key like 'both%'")
 	a.end(old.stop)
+	a.sendAsTheOldCode("old-last")
 	a.millrace("adopt import --allow-key-change" + table)
 	for _, topic := range agencyTopics {
 		a.millrace("outbox resume --reason move --topic " + topic)
 	}
-	a.awaitTrips(120)
+	a.awaitTrips(121)
 
 	a.end(moved.stop)
 	killed := a.start("after", "moved", 100)
 	a.await("count(*) >= 10 from trip_step where trip_id like 'moved%'")
 	a.end(killed.kill)
 	moved = a.start("after", "", 0)
-	a.awaitTrips(220)
+	a.awaitTrips(221)
 	require.Equal(testkit.Promise(t), 3*120, a.count("trip_step where trip_id not like 'old%'"))
 
 	// Each consumer has got each of the outbox's messages, so only the old code's messages are findings.
@@ -78,7 +82,7 @@ func TestTheAgencyMovesAndReturnsInRollingDeploys(t *testing.T) {
 	a.await("count(*) > 0 from trip_step where trip_id like 'back%'")
 	a.end(moved.stop)
 	a.millrace("adopt rollback" + table)
-	a.awaitTrips(240)
+	a.awaitTrips(241)
 	old.kill()
 }
 
@@ -122,6 +126,16 @@ func (a agency) end(replica func()) {
 			}
 		}
 	}
+}
+
+// sendAsTheOldCode leaves a command in Redis that no old replica has taken.
+func (a agency) sendAsTheOldCode(trip string) {
+	msg := message.NewMessage(watermill.NewUUID(), fmt.Appendf(nil, `{"TripID":%q}`, trip))
+	msg.Metadata.Set("name", "bookFlight")
+	publisher, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: a.redis.connect()}, nil)
+	require.NoError(a.t, err)
+	require.NoError(a.t, publisher.Publish("bookFlight", msg))
+	require.NoError(a.t, publisher.Close())
 }
 
 func (a agency) command(line string) *exec.Cmd {

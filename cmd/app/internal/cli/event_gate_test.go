@@ -19,6 +19,7 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata) values ('`+order+`', 'orders', '{"correlation_id": "cart-1", "millrace_uuid": "logged"}');
 		select setval('millrace.outbox_position_seq', 5000);
 		insert into millrace.outbox (event_id, topic, metadata) values ('mail-order-10', 'mails', '{"correlation_id": "cart-1", "causation_id": "`+order+`"}');
+		insert into millrace.outbox (event_id, topic, metadata) values ('bounce', 'bounces', '{"causation_id": "mail-order-10"}');
 		select setval('millrace.outbox_position_seq', 500000);
 		insert into millrace.outbox (event_id, topic) values ('other', 'orders'), ('other-2', 'orders')`)
 	bury(t, db, "billing", "foreign-1")
@@ -50,10 +51,7 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 	require.Empty(t, search("--id", "absent"))
 	do(2, "event", "search", "--id", "3f2", "--discarded")
 
-	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, metadata) values ('bounce', 'bounces', '{"causation_id": "mail-order-10"}')`)
-	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, xid)
-		select 'mailer', 'mail-order-10', 'done', 'mails', sha256(''), xid from millrace.outbox where event_id = 'bounce'`)
-	require.Regexp(t, `(?s)hop 2 +caused +mail-order-10.*mailer.*hop 3 +caused +bounce.*bounces`, do(0, "event", "trace", order[:8]).stdout)
+	require.Regexp(t, `(?s)hop 2 +caused +mail-order-10.*mails.*hop 3 +caused +bounce.*bounces`, do(0, "event", "trace", order[:8]).stdout)
 	require.Regexp(t, "caused by .*"+order, do(0, "event", "trace", "mail-order-10").stdout)
 	require.Contains(t, do(5, "event", "trace", "mail-order-1").stderr, `"mail-order-10"`)
 	require.Contains(t, do(5, "event", "trace", "oth").stderr, `several event ids, such as ["other" "other-2"]`)
