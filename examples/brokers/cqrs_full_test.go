@@ -74,7 +74,7 @@ func TestTheAgencyMovesAndReturnsInRollingDeploys(t *testing.T) {
 	require.Contains(t, found, first)
 	last := testkit.Scan[string](t, a.db, "select event_id from millrace.outbox where metadata ->> 'name' = 'tripConfirmed' and partition_key = 'moved-1'")
 	trace := a.millrace("event trace " + first)
-	t.Log(trace)
+	require.NotContains(t, trace, "kafka")
 	require.Regexp(t, `(?s)svc-trips.BookFlight.*hop 2.*svc-trips.OrderTaxi.*hop 3.*svc-trips.BookTaxi.*hop 4.*svc-trips.ConfirmTrip.*hop 5 +caused +`+last, trace)
 
 	a.millrace("dlq list --state waiting")

@@ -165,7 +165,7 @@ func (r *History) readDeaths(ctx context.Context, reader outboxdb.Reader) error 
 
 const throughLogSQL = `select {{schema}}.broker() = 'postgres' or coalesce($1 <= {{schema}}.log_closed_at(), false)`
 
-// nameLog corrects the source of a receipt without an offset: PostgreSQL was the broker at its time, or a broker such as NATS.
+// nameLog corrects the source of a receipt without an offset, if PostgreSQL was the broker at its time.
 func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error {
 	n := slices.IndexFunc(r.Steps, Step.Sent)
 	if n < 0 || r.Steps[n].Offset != nil {
@@ -173,7 +173,7 @@ func (r *History) nameLog(ctx context.Context, db *sql.DB, schema string) error 
 	}
 	var throughLog bool
 	err := postgres.QueryRow(ctx, db, postgres.Statement(throughLogSQL, cmp.Or(schema, postgres.DefaultSchema)), r.Steps[n].At).Scan(&throughLog)
-	if r.Steps[n].Source = "broker"; throughLog {
+	if throughLog {
 		r.Steps[n].Source = "log"
 	}
 	return err
@@ -235,7 +235,11 @@ func (r *History) written(e outboxdb.EventDetail) {
 		})
 	}
 	if s := e.Receipt; s != nil {
-		r.add(Step{At: s.SentAt, Source: "kafka", What: "sent", Topic: s.Topic, Partition: s.Partition, Offset: s.Offset, Attempts: s.Attempts})
+		source := "kafka"
+		if s.Offset == nil {
+			source = "broker"
+		}
+		r.add(Step{At: s.SentAt, Source: source, What: "sent", Topic: s.Topic, Partition: s.Partition, Offset: s.Offset, Attempts: s.Attempts})
 	}
 }
 
