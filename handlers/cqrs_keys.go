@@ -17,7 +17,7 @@ import (
 //
 //	marshaler := handlers.CQRSKey(cqrs.ProtoMarshaler{}, interface{ GetOrderId() string }.GetOrderId)
 //
-// The bus returns an error for a value that is no T and no pointer to one. To use a type switch, let key take an any. A message gets no
+// The bus returns an error for a value that is neither a T nor a *T. To use a type switch, let key take an any. A message gets no
 // key if key returns "".
 func CQRSKey[T any](marshaler cqrs.CommandEventMarshaler, key func(T) string) cqrs.CommandEventMarshaler {
 	return keyed(marshaler, func(v any, _ *message.Message) (string, error) {

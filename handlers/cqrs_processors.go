@@ -44,8 +44,8 @@ type Subscribers interface {
 // CQRSConfig names and configures the consumers of a [CQRS]. With the zero value, each consumer has the name of its handler or group,
 // and runs its handlers in a transaction.
 type CQRSConfig struct {
-	// Prefix begins the name of each consumer. That name is also its consumer group, so it must match the group that the handler had
-	// before, and must never change. A new group repeats or misses events.
+	// Prefix begins the name of each consumer. The whole name is also the consumer group. It must match the handler's old group,
+	// and must never change. A new group repeats or misses events.
 	Prefix string
 
 	// Name returns the rest of a consumer's name for the name of a handler or group. Set it if your groups follow another rule, or to

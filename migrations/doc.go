@@ -1,6 +1,6 @@
 // Package migrations creates and upgrades Millrace's tables. The numbered files in sql/ and the version table are in goose's format.
 //
-// With pipeline.Open, set Migrate in its Config. A service with its own pool needs only [Up]:
+// With a pipeline, set Migrate in its Config. Any other program calls [Up]:
 //
 //	err := migrations.Up(ctx, db, migrations.Config{})
 //

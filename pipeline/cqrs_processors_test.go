@@ -133,8 +133,8 @@ func TestMistakesInTheSetUpOfCQRSAreRefused(t *testing.T) {
 		processor, err := handlers.NewCQRS(a.p, config).NewCommandProcessor(a.router, a.commandConfig())
 		require.NoError(t, err)
 		err = processor.AddHandlers(cqrs.NewCommandHandler("book", noting[bookSeat](a, "")))
-		assert.ErrorContains(t, err, `cqrs handler "book"`)
-		assert.ErrorContains(t, err, refusal)
+		require.ErrorContains(t, err, `cqrs handler "book"`)
+		require.ErrorContains(t, err, refusal)
 	}
 	config := a.eventConfig()
 	_, err := handlers.NewCQRS(nil, handlers.CQRSConfig{}).NewEventProcessor(a.router, config)

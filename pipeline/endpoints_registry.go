@@ -36,6 +36,7 @@ func (m mirrored) Register(c prometheus.Collector) error {
 	} else if err != nil {
 		return err
 	}
+	// After an AlreadyRegisteredError, the caller needs that error to find the collector, and the mirror may have it already.
 	if failed := m.mirror.Register(c); err == nil {
 		return failed
 	}

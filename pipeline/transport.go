@@ -7,8 +7,8 @@ import (
 )
 
 // Transport is any broker that has a Watermill publisher and subscriber, such as NATS JetStream, RabbitMQ or Redis Streams.
-// docs/guides/other-brokers.md says what to set on each. The pipeline refuses one of Watermill's publishers or subscribers if it has a
-// setting that is known to lose events.
+// docs/guides/other-brokers.md says what to set on each. The pipeline refuses the settings of Watermill's publishers and subscribers
+// that are known to lose events.
 //
 // Once Open or New has succeeded, the pipeline owns the publisher and the subscribers, also with ConsumeOnly. When the relay and all
 // handlers have stopped, it closes the subscribers and then the publisher, and waits up to 5 s for that. So they may share a client.
@@ -19,7 +19,7 @@ import (
 type Transport struct {
 	// Publisher sends the relay's events. It is required, except with ConsumeOnly.
 	//
-	// Publish must return nil only after the broker has stored the message, or events are lost. Publisher of router.Config says how the
+	// Publish must return nil only after the broker has stored the message, or events are lost. router.Config.Publisher says how the
 	// relay treats its errors.
 	Publisher message.Publisher
 
@@ -36,7 +36,7 @@ type Transport struct {
 	// Ping asks whether the broker answers. Health and /readyz call it, possibly at the same time, and fail if it fails, panics or takes
 	// more than 2 s. Its error goes to Health and to the log, but not into the answer of /readyz.
 	//
-	// Without Ping, both pass in an outage as long as the subscribers keep their channels open, as most do while they reconnect. Health
+	// Without Ping, /readyz usually passes in an outage, because most subscribers keep their channels open while they reconnect. Health
 	// then fails only once the relay has an event that it cannot send. Leave Ping nil if your service must get requests during an
 	// outage: their events wait in the outbox.
 	Ping func(ctx context.Context) error

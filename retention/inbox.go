@@ -56,7 +56,7 @@ const searchedRows = 4 * defaultSpan
 // usualLag is the lag that keeps no rows, so that the count of a dry run holds beside a busy consumer. A repair's margin covers it.
 const usualLag = time.Minute
 
-// unacknowledged is how long before a consumer's last event it may have handled one that the broker still holds, or holds twice.
+// unacknowledged is the time before a consumer's last event in which the broker may have missed an ack, or stored a duplicate.
 const unacknowledged = time.Hour
 
 // inboxRules decide which inbox rows are deleted.
@@ -232,7 +232,7 @@ func (p *pass) windowBefore(unread time.Time) sql.NullTime {
 }
 
 // lastWork returns the time from which a consumer's rows stay on a broker that cannot say what is acknowledged. A consumer that has
-// stopped gets its last messages again when it returns, however late that is. Only a later event shows that it has passed them.
+// stopped gets its last messages again when it returns, however late that is. Only a later event shows that the broker has their acks.
 func (p *pass) lastWork(ctx context.Context, pair readPair) (sql.NullTime, error) {
 	var last sql.NullTime
 	err := postgres.QueryRow(ctx, p.db, p.query(inboxLastSQL), pair.consumer, pair.topic, p.config.OtherBroker).Scan(&last)

@@ -19,7 +19,7 @@ import (
 // neither logged nor counted as a failure.
 var ErrOutOfOrder = fmt.Errorf("an earlier event of the key must be delivered again: %w", ErrStopping)
 
-// skipBehind is the transport.Aside of a skip that follows a caller's own Aside. A skip has no effect, so it need not wait for that one.
+// skipBehind is the Aside of a skip whose key has a handled event without a row. It passes that event's Aside on to the next message.
 type skipBehind struct {
 	*gathered
 

@@ -1,7 +1,7 @@
 package delivery
 
 // A misspelt type would skip its events without a trace, in a route as in ConsumerConfig.Types. But a type that never arrives may also just
-// be rare. So only a skipped type that looks like an awaited one is an error. All else is information, and each line comes once in a process.
+// be rare. So the log has an error only if a skipped type resembles one that has not arrived. A process logs each line once.
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ import (
 const (
 	// maxLoggedTypes limits how many skipped types of a topic are remembered. Their names come from other programs.
 	maxLoggedTypes = 100
-	// manySkips is the number of skips after which the log says that a consumer has had nothing else.
+	// manySkips is the number of skips after which the log says that none of the consumer's types has arrived.
 	manySkips = 1000
 )
 

@@ -1,8 +1,8 @@
 package delivery
 
-// A consumer on a user's router may name its types. The caller that stands in front of that router then has a Consumer whose handler is
-// Routes.Handle, and gives it the events of all other types. So these are skipped by the code and the rules of skips.go. This file says
-// which events those are.
+// A consumer on a user's router may name its types. The subscription then gives events of other types to a Consumer whose handler is
+// Routes.Handle. That Consumer skips them like any event without a route: see skips.go. This file decides which events
+// are skipped.
 
 import (
 	"errors"
@@ -45,5 +45,5 @@ func (r *Routes) wants(msg *message.Message) bool {
 	return found != nil || err != nil || r.types.IsUntyped(msg)
 }
 
-// IsWanted reports whether a Consumer has not skipped the event after all, and has recorded nothing. The user's router must get it.
+// IsWanted reports whether middleware has given the event one of the consumer's types. Nothing is recorded, and the router must get it.
 func (d *Delivery) IsWanted() bool { return d.wanted }

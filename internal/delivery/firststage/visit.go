@@ -60,7 +60,7 @@ func (v *visit) deliver(d *delivery.Delivery) error {
 	d.StatementPermits = v.place.statementPermits()
 	v.id.choose(d, &v.subscription.table)
 	if v.skips = v.subscription.config.Routes.Skips(d); v.skips {
-		d.OtherRowID = v.id.uuid // from a time when the consumer had transactions
+		d.OtherRowID = v.id.uuid // the row has this id if the consumer wrote it before it had NoTransaction
 		return v.subscription.core.GatherOr(d, v.deliverAlone)
 	}
 	if err := delivery.AwaitSkips(d.Context()); err != nil {

@@ -88,7 +88,7 @@ func (t Table) HasCalls() bool {
 func (t Table) Lookup(msg *message.Message) (route *Route, eventType string, err error) {
 	defaultType := TypeOf(msg)
 	if slices.ContainsFunc(t, func(route *Route) bool { return route.TypeOf == nil }) {
-		eventType = defaultType // otherwise a skip gets a marshaler's name, which is the one that a later route would have
+		eventType = defaultType // if all routes have marshalers, a skip gets their name for it, as a later route would
 	}
 	var catchAll *Route
 	for _, route := range t {

@@ -57,7 +57,7 @@ func (t Types) Table(topic string) (table Table) {
 	for _, name := range t.Names {
 		route := &Route{Topic: topic, Type: name, TypeOf: t.typeOf}
 		if t.typeOf == nil {
-			// Nothing tells which of the two keys the user's handler reads. So either may have the name, or a wanted event could be lost.
+			// The user's handler may read event_type or the cqrs name. So both count, or a wanted event could be skipped.
 			route.TypeOf = func(msg *message.Message) string {
 				if msg.Metadata[CQRSNameKey] == name {
 					return name

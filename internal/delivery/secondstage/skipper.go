@@ -16,7 +16,7 @@ type skipper struct {
 	identify message.HandlerFunc // may give a message its event_id and its type
 }
 
-// Skip keeps the events from the router that have none of the types of routes. Call it before the first Emit.
+// Skip makes the subscription skip each event for whose type routes has no route. Call it before the first Emit.
 //
 // handler is routes.Handle inside the consumer's own middleware, which sees skipped events as it does under Consume. outer gives a
 // message its event_id and its type, and may be nil.

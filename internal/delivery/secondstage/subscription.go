@@ -158,7 +158,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	s.passAnswer(ctx, state, gone)
 }
 
-// prepare reports whether the router must get the message. Otherwise the inbox has its event, which has none of the consumer's types.
+// prepare reports whether the router must get the message. If not, the inbox has recorded the event, usually as a skip.
 func (s *Subscription) prepare(msg *message.Message) (forRouter bool, err error) {
 	// The message may have no event_id of its own. chooseID then gives it one: its UUID, or the id under which the consumer has recorded
 	// it while it had NoTransaction.
