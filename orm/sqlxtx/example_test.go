@@ -36,6 +36,22 @@ func ExampleJoin() {
 	// Output: 1 row, 1 event <nil>
 }
 
+// The statement runs in the transaction of ctx, which can be a handler's. NamedExec, Get and Select work alike.
+func ExampleExec() {
+	pool, publisher := connect()
+	defer pool.Close()
+	db := sqlx.NewDb(pool, "pgx")
+
+	err := outbox.JoinTx(context.Background(), pool, func(ctx context.Context, _ *sql.Tx) error {
+		if _, err := sqlxtx.Exec(ctx, db, "insert into payments values ($1)", 500); err != nil {
+			return err
+		}
+		return paid.Publish(ctx, publisher, Payment{Cents: 500})
+	})
+	fmt.Println(stored(pool), err)
+	// Output: 1 row, 1 event <nil>
+}
+
 func ExampleHandler() {
 	pool, _ := connect()
 	defer pool.Close()
