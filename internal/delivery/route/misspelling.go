@@ -16,13 +16,17 @@ const minTypoLength = 4
 
 var (
 	// goPackage matches what Watermill's cqrs puts in front of a struct's name, such as "*main.", and the first letter of that name.
-	goPackage = regexp.MustCompile(`^\*?[a-z][\w./-]*\.(\p{Lu})`)
+	goPackage = regexp.MustCompile(`^\*?([a-z][\w./-]*)\.(\p{Lu})`)
 	word      = regexp.MustCompile(`\p{Lu}+\p{Ll}*|\p{L}\p{Ll}*|\p{N}+`)
+	number    = regexp.MustCompile(`\d+`)
 )
 
 // MayBeMisspelt reports whether two different names probably mean one type. They then differ only in case, separators, their Go package,
 // a last word Event or Command, or a typo in one word.
 func MayBeMisspelt(a, b string) bool {
+	if differByPackage(a, b) {
+		return false
+	}
 	for _, x := range spellings(a) {
 		for _, y := range spellings(b) {
 			if len(x) > 0 && strings.Join(x, "") == strings.Join(y, "") || haveOneTypo(x, y) {
@@ -33,9 +37,19 @@ func MayBeMisspelt(a, b string) bool {
 	return false
 }
 
+// differByPackage reports whether two names have packages that probably tell them apart, as in "order.Created" and "user.Created", or in
+// "shop.v1.OrderPaid" and "shop.v2.OrderPaid".
+func differByPackage(a, b string) bool {
+	x, y := goPackage.FindStringSubmatch(a), goPackage.FindStringSubmatch(b)
+	if x == nil || y == nil || x[1] == y[1] {
+		return false
+	}
+	return len(spellings(a)[1]) == 1 || !slices.Equal(number.FindAllString(x[1], -1), number.FindAllString(y[1], -1))
+}
+
 // spellings returns the lower-case words of a name, with and without its package. "order.Paid" can mean both.
 func spellings(name string) (all [2][]string) {
-	for i, text := range []string{name, goPackage.ReplaceAllString(name, "$1")} {
+	for i, text := range []string{name, goPackage.ReplaceAllString(name, "$2")} {
 		for _, w := range word.FindAllString(text, -1) {
 			all[i] = append(all[i], strings.ToLower(w))
 		}
