@@ -16,6 +16,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -60,7 +61,7 @@ func (a *agency) replies() int {
 	return testkit.Scan[int](a.t, a.db, "select count(*) from millrace.outbox where topic like 'reply.%'")
 }
 
-func TestEachFailedAttemptOfARequestSendsItsErrorReply(t *testing.T) {
+func TestARetryThatSucceedsAtOnceHidesItsErrorOnlyInTransactionalMode(t *testing.T) {
 	t.Parallel()
 	for name, mode := range bothModes {
 		t.Run(name, func(t *testing.T) {
@@ -77,12 +78,49 @@ func TestEachFailedAttemptOfARequestSendsItsErrorReply(t *testing.T) {
 				}))
 			a.start()
 			next := a.ask(backend, bookSeat{"1"})
-			require.ElementsMatch(t, []string{"not yet", "seat 7"}, []string{next(), next()})
+			want, got := []string{"seat 7"}, []string{next()}
+			if mode.NoTransaction {
+				want, got = append(want, "not yet"), append(got, next())
+			}
+			require.ElementsMatch(t, want, got)
 			require.Equal(t, []string{"1"}, a.notes())
 			a.awaitInbox("book done 1")
-			require.Equal(t, 2, a.replies())
+			require.Equal(t, len(want), a.replies())
 		})
 	}
+}
+
+func TestAFailedRoundSendsOneErrorReply(t *testing.T) {
+	t.Parallel()
+	a := newAgency(t)
+	backend := a.backend(a.broker, false)
+	config := handlers.ConsumerConfig{Retry: &middleware.Retry{InitialInterval: time.Millisecond}, Park: &middleware.Park{MinDelay: time.Hour, MaxDelay: time.Hour, For: 24 * time.Hour}}
+	a.onCommands(handlers.NewCQRS(a.p, handlers.CQRSConfig{Consumer: config}), a.commandConfig(),
+		requestreply.NewCommandHandlerWithResult("book", backend, func(context.Context, *bookSeat) (string, error) { return "", errors.New("sold out") }))
+	a.start()
+	require.Equal(t, "sold out", a.ask(backend, bookSeat{"1"})())
+	a.awaitInbox("book parked 1")
+	require.Equal(t, 1, a.replies())
+}
+
+func TestASuccessAfterAnErrorReplyInOneTransactionCommits(t *testing.T) {
+	t.Parallel()
+	a := newAgency(t)
+	backend, config := a.backend(a.broker, false), a.commandConfig()
+	config.OnHandle = func(params cqrs.CommandProcessorOnHandleParams) error {
+		require.Error(t, params.Handler.Handle(params.Message.Context(), &bookSeat{}))
+		return params.Handler.Handle(params.Message.Context(), params.Command)
+	}
+	a.onCommands(handlers.NewCQRS(a.p, handlers.CQRSConfig{}), config,
+		requestreply.NewCommandHandlerWithResult("book", backend, func(ctx context.Context, c *bookSeat) (string, error) {
+			if c.Trip == "" {
+				return "", errors.New("no trip")
+			}
+			return "seat 7", a.note(ctx, c.Trip)
+		}))
+	a.start()
+	require.Equal(t, "seat 7", a.ask(backend, bookSeat{"1"})())
+	require.Equal(testkit.Promise(t), []string{"1"}, a.notes())
 }
 
 func TestAnErrorReplyIsSentWithoutTheWritesOfItsHandler(t *testing.T) {
@@ -132,20 +170,24 @@ func TestAnErrorReplyIsSentWithoutTheWritesOfItsHandler(t *testing.T) {
 
 func TestACallerHearsNothingOfAnAttemptThatTheDatabaseHasRefused(t *testing.T) {
 	t.Parallel()
-	for name, statement := range map[string]string{
-		"a serialization failure": "do $$ begin raise serialization_failure; end $$",
-		"a failing commit":        "insert into late values (1), (1)",
+	for name, refusal := range map[string]struct {
+		statement string
+		ackErrors bool
+	}{
+		"a serialization failure":           {"do $$ begin raise serialization_failure; end $$", false},
+		"a failing commit":                  {"insert into late values (1), (1)", false},
+		"a deadlock under AckCommandErrors": {"do $$ begin raise deadlock_detected; end $$", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a := newAgency(t)
 			testkit.Exec(t, a.db, "create table late (n int unique deferrable initially deferred)")
-			backend := a.backend(a.broker, false)
+			backend := a.backend(a.broker, refusal.ackErrors)
 			var calls atomic.Int32
 			a.onCommands(handlers.NewCQRS(a.p, handlers.CQRSConfig{}), a.commandConfig(),
 				requestreply.NewCommandHandlerWithResult("book", backend, func(ctx context.Context, c *bookSeat) (string, error) {
 					if tx, _ := event.TxFromContext(ctx); calls.Add(1) == 1 {
-						_, err := tx.ExecContext(ctx, statement)
+						_, err := tx.ExecContext(ctx, refusal.statement)
 						return "too early", err
 					}
 					return "seat 7", a.note(ctx, c.Trip)

@@ -4,12 +4,14 @@ package delivery
 // reply must wait for the commit. But an error reply would roll back with the handler's writes, and the caller would wait in vain. And
 // with AckCommandErrors, which hides the handler's error, it would commit together with the writes of a failed handler.
 //
-// So the pipeline's Publisher hands an error reply to this file, which sends it once the handler's writes are undone.
+// So the pipeline's Publisher hands an error reply to this file, which sends it once the handler's writes are undone. If the error is
+// not hidden, that is at the end of the round: a caller must not hear of a failure that an immediate retry then cures.
 
 import (
 	"context"
 	"database/sql"
 	"fmt"
+	"regexp"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -23,7 +25,24 @@ import (
 const (
 	operationKey = "_watermill_requestreply_op_id"
 	hasErrorKey  = "_watermill_requestreply_has_error" // only a reply has it
+	errorKey     = "_watermill_requestreply_error"
 )
+
+// stateInText finds the SQLSTATE in the text of an error of pgx or lib/pq.
+var stateInText = regexp.MustCompile(`\((?:SQLSTATE )?([0-9A-Z]{5})\)`)
+
+// repliedError is a handler's error, of which a reply has only the text.
+type repliedError string
+
+func (e repliedError) Error() string { return string(e) }
+
+// SQLState lets package failure classify the error like the driver's own.
+func (e repliedError) SQLState() string {
+	if match := stateInText.FindStringSubmatch(string(e)); match != nil {
+		return match[1]
+	}
+	return ""
+}
 
 const requestAdvice = "the handler has sent a command of requestreply, which leaves only after the commit: " +
 	"if it waits for the reply, give its consumer NoTransaction"
@@ -32,8 +51,9 @@ const requestAdvice = "the handler has sent a command of requestreply, which lea
 type replies struct {
 	operation  string // of the handled command; "" if the event is no request
 	errorReply atomic.Pointer[func(context.Context) error]
-	asked      atomic.Bool // the handler has sent a request of its own
-	failed     bool        // the handler has returned an error
+	cause      atomic.Pointer[repliedError] // of the error reply
+	asked      atomic.Bool                  // the handler has sent a request of its own
+	failed     bool                         // the handler has returned an error
 }
 
 // operationOf returns the id of a request, and "" for a reply or any other message.
@@ -49,7 +69,17 @@ func (r *replies) Holds(metadata message.Metadata) bool {
 	if operation := operationOf(metadata); operation != "" && operation != r.operation {
 		r.asked.Store(true)
 	}
-	return r.operation != "" && metadata[operationKey] == r.operation && metadata[hasErrorKey] == "1"
+	if r.operation == "" || metadata[operationKey] != r.operation {
+		return false
+	}
+	switch metadata[hasErrorKey] {
+	case "1":
+		r.cause.Store(new(repliedError(metadata[errorKey])))
+		return true
+	case "0": // the user's own code has called the handler again, and that call has succeeded
+		r.errorReply.Store(nil)
+	}
+	return false
 }
 
 // Hold implements txcontext.Replies.
@@ -75,6 +105,8 @@ func (r *effectRun) withReply(ctx context.Context, tx *sql.Tx, msg *message.Mess
 		return nil, fmt.Errorf("%w (%s)", err, requestAdvice)
 	case err != nil || send == nil:
 		return produced, err
+	case failure.LostRace(*r.replies.cause.Load()): // the command is not at fault, so it must not be acknowledged
+		return nil, *r.replies.cause.Load()
 	}
 	if _, err := tx.ExecContext(ctx, "rollback to savepoint millrace_request"); err != nil {
 		return nil, fmt.Errorf("middleware: undo the writes of a command that has an error reply: %w", err)
@@ -87,15 +119,27 @@ func (r *effectRun) withReply(ctx context.Context, tx *sql.Tx, msg *message.Mess
 	return nil, (*send)(ctx)
 }
 
-// sendErrorReply commits the error reply of an attempt that has rolled back with err. Call it after the transaction has ended, so that it
-// needs no second connection. An outage or a stop is not the command's fault, so its caller gets the reply of a later attempt instead.
-func (r *effectRun) sendErrorReply(ctx context.Context, err error) {
-	if !r.replies.failed || err == nil || failure.IsInfrastructure(err) || IsStop(ctx, err) {
+// leaveErrorReply takes the error reply of an attempt that has rolled back with err. An outage or a stop is not the command's fault, so its
+// caller gets the reply of a later attempt instead. Without a Consumer, no round is known, so the reply is sent at once.
+func (r *effectRun) leaveErrorReply(ctx context.Context, err error) {
+	d, send := r.delivery, r.replies.errorReply.Load()
+	if send == nil || !r.replies.failed || err == nil || failure.IsInfrastructure(err) || IsStop(ctx, err) {
 		return
 	}
-	if send := r.replies.errorReply.Load(); send != nil {
-		if err := (*send)(txcontext.Without(ctx)); err != nil {
-			r.effect.Logger.Error("The error reply of a command cannot be published", err, logFields(r.event, nil))
-		}
+	d.errorReply = *send
+	if !d.inRound {
+		r.effect.sendErrorReply(ctx, d)
+	}
+}
+
+// sendErrorReply commits the reply that leaveErrorReply has left, if any. The transaction has ended, so it needs no second connection.
+func (f *Effect) sendErrorReply(ctx context.Context, d *Delivery) {
+	send := d.errorReply
+	if send == nil {
+		return
+	}
+	d.errorReply = nil
+	if err := send(txcontext.Without(ctx)); err != nil {
+		f.Logger.Error("The error reply of a command cannot be published", err, logFields(d.event, nil))
 	}
 }
