@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/route"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/pipeline"
@@ -192,6 +193,26 @@ func TestAnEventOfAnotherTypeWaitsForAProcessThatWantsIt(t *testing.T) {
 	}
 }
 
+// The old process takes nothing. Unlike the other process above, it is live before the one with Types starts.
+func TestAnEventWaitsForTheProcessFromBeforeTypesOnlyUntilThatStops(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	inBothModes(t, func(t *testing.T, config handlers.ConsumerConfig) {
+		c := newChoosy(t)
+		testkit.Exec(t, c.db, "select millrace.declare_consumers(gen_random_uuid(), 'old', $1)",
+			`[{"consumer": "billing", "topic": "orders", "types": [], "others": true}]`)
+		c.subscribe(config, acceptAll)
+		c.send(typed("a", "name", "Sent", event.PartitionKeyKey, "ann"), typed("b", "name", "OrderPaid", event.PartitionKeyKey, "ann"))
+		c.awaitRows("a parked, b blocked")
+		testkit.Exec(t, c.db, "update millrace.inbox_process set stopped = true, seen_at = seen_at - interval '10 seconds' where name = 'old'")
+		c.send(typed("c", "name", "Sent"))
+		c.awaitRows("a Sent, b done, c Sent")
+		owed, err := roster.Owed(t.Context(), c.db, "millrace")
+		require.NoError(t, err)
+		require.Empty(t, owed)
+	})
+}
+
 func TestAMisspeltTypeIsAnErrorOnceAndARareOneIsNone(t *testing.T) {
 	t.Parallel()
 	testkit.AsInReadme(t)
@@ -210,7 +231,9 @@ func TestAMisspeltTypeIsAnErrorOnceAndARareOneIsNone(t *testing.T) {
 			start(c, "OrderPayed")
 			c.send(typed("a", "name", "OrderSent"), typed("b", "name", "OrderPaid"), typed("c", "name", "OrderPaid"))
 			c.await(c.errors, `waits for "OrderPayed", but the events have the type "OrderPaid"`)
-			c.send(typed("d", "name", "OrderPayed"), typed("e", "name", "OrdersPayed"), typed("f", "name", "OrderPayed"))
+			c.send(typed("d", "name", "OrderPayed"))
+			c.awaitRows("a OrderSent, b OrderPaid, c OrderPaid, d done") // events without a key may overtake each other
+			c.send(typed("e", "name", "OrdersPayed"), typed("f", "name", "OrderPayed"))
 			c.awaitRows("a OrderSent, b OrderPaid, c OrderPaid, d done, e OrdersPayed, f done")
 			require.Len(t, loggedErrors(c.log), 1) // e looks like a type that has arrived
 		})

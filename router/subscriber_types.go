@@ -5,21 +5,14 @@ package router
 import (
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery"
 )
 
 // subscriptionsTo returns what a process declares for a consumer that reads the topic on a user's router.
 func (c *consumer) subscriptionsTo(topic string) []roster.Entry {
-	routes := []handlers.Route{{Topic: topic}} // takes every event
-	if len(c.types.Names) > 0 {
-		routes = nil
-	}
-	for _, name := range c.types.Names {
-		routes = append(routes, handlers.Route{Topic: topic, Type: name})
-	}
-	return subscriptionsOf(c.name, routes)
+	narrows := len(c.types.Names) > 0
+	return []roster.Entry{{Consumer: c.name, Topic: topic, Types: c.types.Names, Others: !narrows, Narrows: narrows}}
 }
 
 // routesOfTypes returns nil if the consumer wants every event.

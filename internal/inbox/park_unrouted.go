@@ -62,7 +62,7 @@ func (s *Store) Leave(ctx context.Context, e Event, eventType string) (Outcome, 
 }
 
 // routedHere returns the SQL condition that keeps a process from claiming an event whose type or format only another process knows.
-// own lists the routes of this process. The arguments are the condition's parameters $10 and $11.
+// own lists the routes of this process. The arguments are the condition's parameters $10 to $12.
 func routedHere(own roster.Entry) (condition string, arguments []any, err error) {
 	if own.Others { // this process accepts events of every type
 		if len(own.Formats) == 0 {
@@ -72,5 +72,5 @@ func routedHere(own roster.Entry) (condition string, arguments []any, err error)
 	}
 	formats, err := json.Marshal(own.Formats)
 	condition = strings.Replace(routedHereSQL, "{{format_elsewhere}}", roster.FormatElsewhereSQL, 1)
-	return condition, []any{pq.Array(own.Types), string(formats)}, err
+	return condition, []any{pq.Array(own.Types), string(formats), pq.Array(own.Predecessors)}, err
 }

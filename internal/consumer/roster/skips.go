@@ -136,7 +136,7 @@ func (p *Process) Skip(ctx context.Context, tx *sql.Tx, s Entry, events []Unrout
 	}
 	p.mu.Unlock()
 	kept, err = postgres.Collect(ctx, tx, func(e *Unrouted) []any { return []any{&e.EventID, &e.Type, &e.Attempted, &e.Unnamed} },
-		p.skip, s.Consumer, s.Topic, ids, types, pq.Array(s.Types), pq.Array(ownSteps))
+		p.skip, s.Consumer, s.Topic, ids, types, pq.Array(s.Types), pq.Array(ownSteps), pq.Array(s.Predecessors))
 	if postgres.Unencodable(err) && len(events) == 1 { // the next attempt stores the type in ASCII
 		p.mu.Lock()
 		defer p.mu.Unlock()

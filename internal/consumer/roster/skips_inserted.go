@@ -59,7 +59,8 @@ func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, event
 	err := p.atReadCommitted(ctx, func(on postgres.Querier) (ran bool, err error) {
 		err = postgres.QueryRow(ctx, on, postgres.Statement(insertSkipsSQL, p.schema),
 			postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(skipsLockTimeout), consumer, topic,
-			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes, otherIDs).Scan(&ran, &inserted)
+			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes, otherIDs,
+			pq.Array(p.predecessors(consumer, topic))).Scan(&ran, &inserted)
 		return ran, err
 	})
 	if err = postgres.Confirmed(ctx, err); err != nil {

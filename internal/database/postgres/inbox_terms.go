@@ -17,7 +17,7 @@ const (
 	// owed is {{owed}}: the event was skipped, but the consumer could handle it now. For example, a deploy has added a handler for the
 	// event's type. A skip is owed only while it is open: nobody has refilled or dismissed it.
 	owed = `(i.skip is not distinct from 'open' and exists (select from {{schema}}.inbox_process route ` +
-		`where ` + routeFitsEvent + ` and ` + routeIsCurrent + ` offset 0))`
+		`where ` + routeFitsEvent + ` and ` + routeIsCurrent + ` and not ` + routeIsReplaced + ` offset 0))`
 
 	// routeFitsEvent holds if the process with the alias route handles the event's type, by name or with a handler for all other types.
 	routeFitsEvent = `route.consumer = i.consumer and route.topic = i.topic and (route.others or i.unrouted_type = any(route.types))`
@@ -25,7 +25,16 @@ const (
 	// routeIsCurrent holds if the process was seen within a minute of the consumer's last heartbeat. It does not compare with the
 	// present time, so a stopped consumer keeps the routes that it had last.
 	routeIsCurrent = `route.seen_at > (select max(seen_at) from {{schema}}.inbox_process where consumer = i.consumer) - interval '1 minute'`
+
+	// routeIsReplaced holds if the process took every type and has stopped, and one that names its types reads the topic now.
+	routeIsReplaced = `(route.others and route.stopped and exists (select from {{schema}}.inbox_process later ` +
+		`where later.consumer = route.consumer and later.topic = route.topic and not later.others and not later.stopped ` +
+		`and later.seen_at > route.seen_at))`
 )
+
+// hasStopped is {{has_stopped}}: the process of the row r of inbox_route has said that it reads that topic no more.
+const hasStopped = `exists (select from {{schema}}.inbox_process s ` +
+	`where s.consumer = r.consumer and s.topic = r.topic and s.process = r.process and s.stopped)`
 
 // running is {{running}}: a process has claimed the parked event of the inbox row i, and has been alive in the last minute. A process
 // that has not declared itself counts as alive.

@@ -2,7 +2,7 @@
 -- must name the claim. A paused consumer gets only events replayed during its pause, and those of decoded_insert.sql.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
 -- $6 whether to leave to slice_claim.sql the events that it takes, $7 the earliest due_at, 'epoch' = any.
--- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
+-- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 to $12.
 -- Rows: the event, its due_at before the claim, whether the statement has reached one of its limits, and the fingerprint of its last
 -- error. That is empty if the event has asked to wait.
 -- Indexes: inbox_due_idx, inbox_pause_pkey. The clock is volatile, so it limits an index scan only as a subquery.

@@ -3,7 +3,7 @@
 -- crash notes. A paused consumer gets none.
 -- $1 consumer, $2 topic, $3 most rows, $4 most bytes of payload, which only the first row may exceed, $5 milliseconds of the claim,
 -- $6 most followers of one event, $7 the earliest due_at, 'epoch' = any.
--- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 and $11.
+-- $8 the process, null if it is not declared, $9 the event_ids that its workers still have. routed_here.sql adds $10 to $12.
 -- Rows: the event as in claim.sql, and whether the event is the first of its key. Indexes: inbox_due_idx, inbox_key_idx, inbox_pause_pkey.
 with head as materialized ( -- it is read on demand, so it locks only the rows that the slice has room for
   select consumer, event_id, topic, key_hash, octet_length(payload) as bytes

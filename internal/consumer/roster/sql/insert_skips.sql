@@ -4,7 +4,7 @@
 -- Rows go in id order, like those of a batch, so the two cannot deadlock. A crash note ends with its event's skip.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 topic. Arrays as text, in the order of each key:
 -- $5 event_ids, $6 types, $7 partitions, $8 offsets, $9 record times, $10 and $11 SHA-256 of the payloads and of the record keys,
--- $12 the other ids, empty for none.
+-- $12 the other ids, empty for none. $13 the caller's predecessors, or null.
 -- One row: whether the level is read committed, and the inserted ids.
 -- Indexes: inbox_pkey, inbox_key_pkey, inbox_process_pkey, inbox_suspect_pkey, external_effect_pkey.
 with given as materialized (
@@ -13,7 +13,8 @@ with given as materialized (
          $9::text::timestamptz[] as record_times, $10::text::bytea[] as payload_hashes, $11::text::bytea[] as key_hashes,
          $12::text::text[] as other_ids
 ), live as materialized (
-  select types, others from {{schema}}.inbox_route where consumer = $3::text and topic = $4::text
+  select types, r.others and (r.process::text = any($13::text[]) and {{has_stopped}}) is not true as others
+    from {{schema}}.inbox_route r where consumer = $3::text and topic = $4::text
 ), judged as (
   select e.*, bool_or(exists (select from live r where r.others or e.type = any(r.types))
                       or (select x.step from {{schema}}.external_effect x where x.consumer = $3::text and x.event_id = e.id order by x.step limit 1) is not null
