@@ -94,9 +94,14 @@ func TestAFailedRoundSendsOneErrorReply(t *testing.T) {
 	t.Parallel()
 	a := newAgency(t)
 	backend := a.backend(a.broker, false)
-	config := handlers.ConsumerConfig{Retry: &middleware.Retry{InitialInterval: time.Millisecond}, Park: &middleware.Park{MinDelay: time.Hour, MaxDelay: time.Hour, For: 24 * time.Hour}}
+	config := handlers.ConsumerConfig{
+		Retry: &middleware.Retry{InitialInterval: time.Millisecond},
+		Park:  &middleware.Park{MinDelay: time.Hour, MaxDelay: time.Hour, For: 24 * time.Hour},
+	}
 	a.onCommands(handlers.NewCQRS(a.p, handlers.CQRSConfig{Consumer: config}), a.commandConfig(),
-		requestreply.NewCommandHandlerWithResult("book", backend, func(context.Context, *bookSeat) (string, error) { return "", errors.New("sold out") }))
+		requestreply.NewCommandHandlerWithResult("book", backend, func(context.Context, *bookSeat) (string, error) {
+			return "", errors.New("sold out")
+		}))
 	a.start()
 	require.Equal(t, "sold out", a.ask(backend, bookSeat{"1"})())
 	a.awaitInbox("book parked 1")
