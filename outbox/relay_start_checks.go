@@ -56,13 +56,20 @@ func (s *Subscriber) checkOutbox(ctx context.Context, standBy bool) error {
 	if err := s.checkSequence(ctx); err != nil {
 		return err
 	}
-	if err := eventlog.Require(ctx, s.db, s.config.Schema, s.toLog); err != nil {
+	if err := s.checkBroker(ctx); err != nil {
 		return fmt.Errorf("outbox: %w", outboxdb.Explain(err))
 	}
 	if standBy {
 		return nil
 	}
 	return outboxdb.RequireRelays(ctx, s.db, s.config.Schema, "no relay starts. For timers and receipts, use the role carrier, a pipeline, or StandBy")
+}
+
+func (s *Subscriber) checkBroker(ctx context.Context) error {
+	if s.toLog {
+		return eventlog.Require(ctx, s.db, s.config.Schema, true)
+	}
+	return eventlog.RequireOutside(ctx, s.db, s.config.Schema)
 }
 
 // checkSequence fails if the sequence was reset below the stored positions. Later events would get positions that may have

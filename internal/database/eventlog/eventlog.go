@@ -63,6 +63,16 @@ func Require(ctx context.Context, db postgres.Querier, schema string, wanted boo
 	return err
 }
 
+// RequireOutside returns ErrOtherBroker if PostgreSQL is the broker. Unlike that of Require, its advice does not assume Kafka.
+func RequireOutside(ctx context.Context, db postgres.Querier, schema string) error {
+	inUse, err := InUse(ctx, db, schema)
+	if inUse {
+		return fmt.Errorf(`%w: PostgreSQL is the broker of this outbox: set the broker to postgres, or use another schema. `+
+			`To change the broker, see "millrace broker switch --help"`, ErrOtherBroker)
+	}
+	return err
+}
+
 // Lag is what waits for a consumer on one topic.
 type Lag struct {
 	Consumer, Topic string

@@ -109,7 +109,7 @@ func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
 	require.NoError(t, os.WriteFile(dir+"/larger.yaml", []byte("kafka: {max_message_bytes: 2000000}"), 0o600))
 	correct := []string{"dlq", "correct", "e-1", "--raw", "--payload", dir + "/payload", "--reason", "r"}
 	refusal := do(1, correct...).stderr
-	require.Regexp(t, "MaxMessageBytes.*kafka.max_message_bytes", refusal)
+	require.Regexp(t, "(?s)MaxMessageBytes.*kafka.max_message_bytes", refusal)
 	require.Contains(t, refusal, "TOPIC.dlq", "a dead letter's record is as large as its event")
 	do(0, append(correct, "--config", dir+"/larger.yaml")...)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/outbox"
@@ -71,7 +72,9 @@ const maxCompared = 250
 func (r *run) refuseInvalid(b *batch, part []*fileEvent) bool {
 	checks := outbox.SchemaAdapter{MaxRecordBytes: r.MaxRecordBytes}
 	for _, e := range part {
-		if _, err := checks.InsertQuery(r.Topic, message.Messages{e.msg}); errors.Is(err, event.ErrInvalid) {
+		if _, err := checks.InsertQuery(r.Topic, message.Messages{e.msg}); errors.Is(err, outboxdb.ErrSizeLimit) {
+			b.refuse(e, "%s, which is kafka.max_message_bytes", err)
+		} else if errors.Is(err, event.ErrInvalid) {
 			b.refuse(e, "%s", err)
 		}
 	}
