@@ -144,6 +144,7 @@ func TestEveryMetricOfDashboardsAndRulesExistsAndMoves(t *testing.T) {
 
 	end, metrics := l.scrape(), named(t)
 	delete(metrics, "millrace_broker_postgres") // this site runs on Kafka
+	delete(metrics, "millrace_broker_other")
 	for name, selector := range metrics {
 		assert.True(t, l.ever(selector), "%s does not exist", name)
 		moved := l.gives("changes("+selector+"[1h]) > 0", end)

@@ -32,8 +32,10 @@ type broker interface {
 	listeners() (message.Subscriber, error)
 	// upkeep tells reconciliation and retention what they can learn from the broker.
 	upkeep(reconciliation *ledger.Config, cleaner *retention.Config)
-	// collectors returns the broker's own metrics, which a process with a relay reports.
+	// collectors returns the broker's own metrics.
 	collectors() ([]prometheus.Collector, error)
+	// closeCollectors is not part of close, because the metrics are still served after Run.
+	closeCollectors() error
 	// ping fails if the user's own check of the broker fails. The probes ask the database anyway, and Health asks Kafka through Stats.
 	ping(ctx context.Context) error
 	// subscribed reports whether no subscription is known to be down in a way that makes the process unready.

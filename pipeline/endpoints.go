@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -69,8 +68,11 @@ func (p *Pipeline) register(registry prometheus.Registerer) error {
 	return nil
 }
 
-// sharedCollectors returns the collectors of relay and upkeep, if this process runs them. The caller holds mu.
+// sharedCollectors returns the collectors of the broker, and those of relay and upkeep if this process runs them. The caller holds mu.
 func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
+	if all, err = p.broker.collectors(); err != nil {
+		return nil, err
+	}
 	if p.config.Upkeep.Mode == UpkeepOn {
 		all = append(all, metrics.NewRetentionCollector(p.retentionStats), ledgermetrics.NewCollector(p.reconciliationStats, nil))
 	}
@@ -82,8 +84,7 @@ func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if err := errors.Join(outboxErr, inboxErr); err != nil {
 		return nil, err
 	}
-	ofBroker, err := p.broker.collectors()
-	return slices.Concat(all, []prometheus.Collector{metrics.NewRelayCollector(p.RelayStats), outbox, inbox}, ofBroker), err
+	return append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox), nil
 }
 
 func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {

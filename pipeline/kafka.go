@@ -154,6 +154,9 @@ func (b *kafkaBroker) upkeep(reconciliation *ledger.Config, cleaner *retention.C
 }
 
 func (b *kafkaBroker) collectors() ([]prometheus.Collector, error) {
+	if b.p.config.ConsumeOnly {
+		return nil, nil
+	}
 	collector, err := metrics.NewKafkaCollector(b.p.db, metrics.KafkaConfig{Schema: b.p.config.Schema, Connection: b.p.config.Connection})
 	if err != nil {
 		return nil, err
@@ -166,7 +169,9 @@ func (*kafkaBroker) ping(context.Context) error { return nil }
 
 func (*kafkaBroker) subscribed() bool { return true }
 
-func (b *kafkaBroker) close() error {
+func (*kafkaBroker) close() error { return nil }
+
+func (b *kafkaBroker) closeCollectors() error {
 	if collector := b.metrics.Swap(nil); collector != nil {
 		return collector.Close()
 	}

@@ -112,9 +112,14 @@ func (b *postgresBroker) listeners() (message.Subscriber, error) {
 func (*postgresBroker) upkeep(*ledger.Config, *retention.Config) {}
 
 func (b *postgresBroker) collectors() ([]prometheus.Collector, error) {
+	if b.p.config.ConsumeOnly {
+		return nil, nil
+	}
 	cursors, err := metrics.NewCursorCollector(b.p.db, metrics.CursorConfig{Schema: b.p.config.Schema})
 	return []prometheus.Collector{cursors}, err
 }
+
+func (*postgresBroker) closeCollectors() error { return nil }
 
 func (*postgresBroker) ping(context.Context) error { return nil }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport/lossy"
+	"github.com/millrace-go/millrace/internal/views/scrape"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/pipeline/internal/borrowed"
@@ -31,6 +32,9 @@ const (
 	subscribersClosed  = 4 * time.Second
 	publisherClosed    = 5 * time.Second
 )
+
+// strandedWait is how long Close of a subscriber may take if it has no message to wait for.
+const strandedWait = 250 * time.Millisecond
 
 var pingLines = outage.Lines{Begins: "The broker does not answer", Lasts: "The broker still does not answer", Ends: "The broker answers again"}
 
@@ -46,7 +50,7 @@ type transportBroker struct {
 
 	mu          sync.Mutex
 	closed      bool
-	made        []io.Closer // all results of Transport.Subscriber, also the refused ones
+	refused     []io.Closer // results of Transport.Subscriber
 	subscribers []*borrowed.Subscriber
 }
 
@@ -153,8 +157,8 @@ func (b *transportBroker) borrow(made message.Subscriber, logger watermill.Logge
 	if b.closed {
 		return nil, errors.Join(ErrClosed, made.Close())
 	}
-	b.made = append(b.made, made)
 	if err := lossy.CheckSubscriber(made); err != nil {
+		b.refused = append(b.refused, made)
 		return nil, err
 	}
 	subscriber := borrowed.NewSubscriber(made, logger)
@@ -172,7 +176,11 @@ func (*transportBroker) upkeep(reconciliation *ledger.Config, _ *retention.Confi
 	reconciliation.OtherBroker = true
 }
 
-func (*transportBroker) collectors() ([]prometheus.Collector, error) { return nil, nil }
+func (*transportBroker) collectors() ([]prometheus.Collector, error) {
+	return []prometheus.Collector{scrape.OtherBroker()}, nil
+}
+
+func (*transportBroker) closeCollectors() error { return nil }
 
 // ping returns when ctx ends, even if Ping ignores that.
 func (b *transportBroker) ping(ctx context.Context) (err error) {
@@ -214,10 +222,29 @@ func (b *transportBroker) close() error {
 		for _, subscriber := range b.subscribers { // the first Close may close the client with which the others still acknowledge
 			subscriber.AwaitEnd(ending)
 		}
-		b.closeErr = closing.By(began.Add(subscribersClosed), "a subscriber", b.made...)
+		b.closeErr = b.closeSubscribers(began.Add(subscribersClosed))
 		if b.transport.Publisher != nil {
 			b.closeErr = errors.Join(b.closeErr, closing.By(began.Add(publisherClosed), "the publisher", b.transport.Publisher))
 		}
 	})
 	return b.closeErr
+}
+
+func (b *transportBroker) closeSubscribers(deadline time.Time) error {
+	var sound []io.Closer
+	var stranded []*borrowed.Subscriber
+	for _, subscriber := range b.subscribers {
+		if subscriber.Stranded() {
+			stranded = append(stranded, subscriber)
+		} else {
+			sound = append(sound, subscriber.Owned())
+		}
+	}
+	err := closing.By(deadline, "a subscriber", append(sound, b.refused...)...)
+	var all sync.WaitGroup
+	for _, subscriber := range stranded {
+		all.Go(func() { subscriber.CloseStranded(time.Now().Add(strandedWait)) })
+	}
+	all.Wait()
+	return err
 }

@@ -61,6 +61,8 @@ func TestNothingSaysKafkaOnAnotherBroker(t *testing.T) {
 			m.await(func() string { return fmt.Sprint(p.Health(t.Context())) }, "<nil>")
 			require.Empty(t, withKafka(strings.Split(m.metrics(), "\n")))
 			require.Empty(t, withKafka([]string{p.Publisher().Publish("no topic", message.NewMessage("c", nil)).Error()}))
+			require.Empty(t, withKafka([]string{p.Publisher().Publish("jobs", message.NewMessage("d", make([]byte, 2<<20))).Error()}))
+			require.Contains(t, m.metrics(), "millrace_broker_"+name+" 1")
 			stopRouter()
 			stop()
 

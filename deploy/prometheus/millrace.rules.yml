@@ -21,11 +21,11 @@ groups:
             or max by (job) (millrace_kafka_up) == 0
             or max by (job) (millrace_consumer_measured) == 0 unless on (job) (millrace_kafka_up or millrace_broker_postgres)
 
-      # 2 = Kafka or PostgreSQL has paged, 1 = it may soon. Only quick alerts yield to 1, so that a flapping service cannot silence all.
+      # 2 = the broker or PostgreSQL has paged, 1 = it may soon. Only quick alerts yield to 1, so that a flapping service cannot silence all.
       - record: millrace:own_outage
         expr: |
-          2 * group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable", alertstate="firing"}[5m]))
-            or group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable"}[1m]))
+          2 * group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Broker|Database)Unreachable", alertstate="firing"}[5m]))
+            or group by (job) (last_over_time(ALERTS{alertname=~"Millrace(Kafka|Broker|Database)Unreachable"}[1m]))
       - record: millrace:outage
         expr: millrace:without_relay * on () group_left () max(millrace:own_outage) or millrace:own_outage
 
@@ -176,7 +176,7 @@ groups:
         expr: |
           (sum by (job) (increase(millrace_relay_takeovers_total[15m])) > 2 * max by (job) (millrace_outbox_shards)
             or max by (job) (millrace_outbox_takeovers_without_progress) >= 3)
-            unless on (job) last_over_time(ALERTS{alertname=~"Millrace(Kafka|Database)Unreachable", alertstate="firing"}[20m])
+            unless on (job) last_over_time(ALERTS{alertname=~"Millrace(Kafka|Broker|Database)Unreachable", alertstate="firing"}[20m])
             unless on (job) millrace:outage
         for: 1m
         labels: {severity: page}
@@ -232,11 +232,22 @@ groups:
         expr: |
           millrace:kafka_away
             unless (millrace:without_relay and on () (millrace:kafka_away unless millrace:without_relay))
+            unless on (job) millrace_broker_other
         for: 2m
         labels: {severity: page}
         annotations:
           summary: Processes of {{ $labels.job }} do not reach Kafka; events wait safely in the outbox.
           runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracekafkaunreachable
+
+      - alert: MillraceBrokerUnreachable
+        expr: |
+          (millrace:kafka_away and on (job) millrace_broker_other)
+            unless (millrace:without_relay and on () (millrace:kafka_away unless millrace:without_relay))
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: No consumer of {{ $labels.job }} can subscribe at the broker.
+          runbook_url: https://github.com/millrace-go/millrace/blob/main/docs/production/alerts.md#millracebrokerunreachable
 
       - alert: MillraceWakeUpLost
         expr: |

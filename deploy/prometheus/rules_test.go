@@ -293,6 +293,9 @@ func TestEachAlertRingsForItsTroubleAndForNothingElse(t *testing.T) {
 		{"MillraceUnknownOutcomes", 15, []string{of("relay_unknown_outcomes_total", "0x39 0+300x300")}},
 		{"MillraceDatabaseUnreachable", 12, []string{of("database_up", "1x39 0x300")}},
 		{"MillraceKafkaUnreachable", 12, []string{of("kafka_up", "1x39 0x300")}},
+		{"MillraceBrokerUnreachable", 12, []string{
+			in("shop", "d", "broker_other", "1x340"), in("shop", "d", "consumer_measured", "1x39 0x300", `,consumer="mails"`),
+		}},
 		{"MillraceWakeUpLost", 15, []string{of("relay_wake_up_connected", "1x39 0x300")}},
 		{"MillraceUnbalanced", 10, []string{of("ledger_balanced", "1x39 0x300")}},
 		{"MillraceNotReconciled", 25, []string{of("ledger_watermark_timestamp_seconds", "0x39 -21500x300")}},

@@ -12,6 +12,11 @@ func Desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("millrace_"+name, help, labels, nil)
 }
 
+// OtherBroker returns the metric by which the alerts tell a process with a Transport.
+func OtherBroker() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "millrace_broker_other", Help: "1 in a pipeline with a Transport."}, func() float64 { return 1 })
+}
+
 // DescribeAll sends the descriptions.
 func DescribeAll(out chan<- *prometheus.Desc, all ...*prometheus.Desc) {
 	for _, d := range all {

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/process/backoff"
+	"github.com/millrace-go/millrace/internal/process/closing"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/outage"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -46,6 +47,7 @@ var (
 type Subscriber struct {
 	owned  message.Subscriber
 	logger watermill.LoggerAdapter
+	failed atomic.Bool // a Subscribe of owned has failed
 
 	mu            sync.Mutex
 	subscriptions []*subscription
@@ -60,7 +62,7 @@ func NewSubscriber(owned message.Subscriber, logger watermill.LoggerAdapter) *Su
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	tried := make(chan struct{})
 	sub := &subscription{
-		owned: s.owned, topic: topic, logger: s.logger.With(watermill.LogFields{"topic": topic}), stopped: ctx.Done(),
+		owner: s, topic: topic, logger: s.logger.With(watermill.LogFields{"topic": topic}), stopped: ctx.Done(),
 		tried: sync.OnceFunc(func() { close(tried) }), ended: make(chan struct{}),
 	}
 	sub.down.Store(&errNoAnswer)
@@ -122,6 +124,22 @@ func (s *Subscriber) AwaitEnd(ctx context.Context) {
 	}
 }
 
+// Owned returns the user's subscriber.
+func (s *Subscriber) Owned() message.Subscriber { return s.owned }
+
+// Stranded reports whether a Subscribe of the owned subscriber has failed, and all its channels have closed since. Its Close has no
+// message to wait for then, but that of watermill-nats waits for the failed subscription until its CloseTimeout, and fails.
+func (s *Subscriber) Stranded() bool {
+	return s.failed.Load() && !slices.ContainsFunc(s.all(), func(sub *subscription) bool { return !isClosed(sub.ended) })
+}
+
+// CloseStranded closes the owned subscriber, gives that up at the deadline, and only logs a failure.
+func (s *Subscriber) CloseStranded(deadline time.Time) {
+	if err := closing.By(deadline, "it", s.owned); err != nil {
+		s.logger.Info("The subscriber did not close cleanly after a failed Subscribe, but holds no message", watermill.LogFields{"cause": err.Error()})
+	}
+}
+
 func (s *Subscriber) all() []*subscription {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,7 +162,7 @@ func (*Subscriber) Close() error { return nil }
 
 // subscription is one call of Subscribe.
 type subscription struct {
-	owned   message.Subscriber
+	owner   *Subscriber
 	topic   string
 	logger  watermill.LoggerAdapter
 	stopped <-chan struct{} // of its context
@@ -177,8 +195,9 @@ func (s *subscription) run(ctx context.Context, out chan<- *message.Message) {
 func (s *subscription) attempt(ctx context.Context, out chan<- *message.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // so that the owned subscriber releases what is left of this attempt
-	in, err := guard.Ask(s.logger, "Subscribe", func() (<-chan *message.Message, error) { return s.owned.Subscribe(ctx, s.topic) })
+	in, err := guard.Ask(s.logger, "Subscribe", func() (<-chan *message.Message, error) { return s.owner.owned.Subscribe(ctx, s.topic) })
 	if err != nil {
+		s.owner.failed.Store(true)
 		return err
 	}
 	if s.failures == 0 {
