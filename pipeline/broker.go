@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
-// broker is all that a pipeline does differently on Kafka, on PostgreSQL and on a Transport.
+// broker has the steps that differ between Kafka, PostgreSQL and a Transport.
 type broker interface {
 	traits() traits
 	// validate names each setting that this broker refuses. config has its defaults.
@@ -38,7 +38,7 @@ type broker interface {
 	closeCollectors() error
 	// ping fails if the user's own check of the broker fails. The probes ask the database anyway, and Health asks Kafka through Stats.
 	ping(ctx context.Context) error
-	// subscribed reports whether no subscription is known to be down in a way that makes the process unready.
+	// subscribed returns false if /readyz must fail because a subscription is down.
 	subscribed() bool
 	// close releases what the router does not close. It can be called repeatedly.
 	close() error
@@ -49,7 +49,7 @@ type traits struct {
 	name       string // in the log, as MILLRACE_BROKER spells it
 	partitions bool   // topics have partitions and offsets
 	inDatabase bool   // the outbox's database is the broker
-	deliveries int    // how many events a subscriber is taken to deliver at once, unless Parallelism says so
+	deliveries int    // how many events a subscriber without Parallelism is assumed to deliver at once
 }
 
 // source is a consumer's subscriber.
@@ -69,7 +69,7 @@ func (c Config) broker(p *Pipeline) broker {
 	return &kafkaBroker{p: p}
 }
 
-// refusal is a setting that a broker cannot obey.
+// refusal is a setting that a broker cannot obey, and so refuses or ignores.
 type refusal struct {
 	name   string
 	set    bool
@@ -87,7 +87,7 @@ func refuse(choice, with string, settings ...refusal) error {
 	return errors.Join(errs...)
 }
 
-// otherServices returns the settings for the consumers of other services, which only Kafka's offsets can vouch for.
+// otherServices returns the settings for the consumers of other services, which can be checked only by Kafka's offsets.
 func (c Config) otherServices(reason string) []refusal {
 	return []refusal{
 		{"Upkeep.Ledger.Peers", len(c.Upkeep.Ledger.Peers) > 0, reason},

@@ -58,7 +58,7 @@ func (*postgresBroker) validate(c Config) error {
 	return errors.Join(errs...)
 }
 
-// forPostgres translates the settings that both brokers have.
+// forPostgres translates the settings that Kafka and PostgreSQL share.
 func forPostgres(consumer string, c kafka.SubscriberConfig) pgbroker.SubscriberConfig {
 	return pgbroker.SubscriberConfig{
 		Consumer: consumer, StartNewest: c.Start == kafka.StartNewest, StartAt: c.StartAt,
@@ -87,7 +87,7 @@ func (b *postgresBroker) checkStored(ctx context.Context) error {
 	return eventlog.Require(ctx, b.p.db, b.p.config.Schema, true)
 }
 
-// source reports each topic as one partition, so that Health and the metrics serve both brokers.
+// source reports each topic as one partition, so that Health and the metrics work as on Kafka.
 func (b *postgresBroker) source(consumer string, own subscriberConfig) (source, error) {
 	config := forPostgres(consumer, own.SubscriberConfig)
 	config.MaxInFlight = b.p.config.Subscriber.MaxInFlight // the default of sizedFor is meant for one of many partitions

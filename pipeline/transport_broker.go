@@ -26,7 +26,7 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
-// Closing a Transport has three steps. Each must end so long after the first began.
+// Closing a Transport has three steps. Their deadlines count from the start of the first.
 const (
 	subscriptionsEnded = time.Second
 	subscribersClosed  = 4 * time.Second
@@ -107,7 +107,7 @@ func (*transportBroker) ignored(c Config) error {
 }
 
 func (b *transportBroker) newRouter(config router.Config) (*router.Router, error) {
-	b.p.config.Subscriber.Parallelism = 0 // it is ignored, and must not pass for a consumer's own
+	b.p.config.Subscriber.Parallelism = 0 // it is ignored, and source would mistake it for a consumer's own
 	config.MaxMessageBytes = b.transport.MaxMessageBytes
 	if !config.ConsumeOnly {
 		config.Publisher = borrowed.Publisher(b.transport.Publisher)
@@ -196,7 +196,7 @@ func (b *transportBroker) ping(ctx context.Context) (err error) {
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
-	if !errors.Is(ctx.Err(), context.Canceled) { // a caller that has left says nothing about the broker
+	if !errors.Is(ctx.Err(), context.Canceled) { // a cancelled call says nothing about the broker
 		b.pings.Note(b.p.logger, pingLines, err)
 	}
 	if err != nil {

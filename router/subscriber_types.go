@@ -1,6 +1,6 @@
 package router
 
-// This file sets up ConsumerConfig.Types. Events of other types take the way of a declared consumer's events without a route.
+// This file sets up ConsumerConfig.Types. Events of other types are skipped like events without a route.
 
 import (
 	"github.com/ThreeDotsLabs/watermill"

@@ -85,7 +85,7 @@ func (r *replies) Holds(metadata message.Metadata) bool {
 // Hold implements txcontext.Replies.
 func (r *replies) Hold(send func(context.Context) error) { r.errorReply.Store(&send) }
 
-// withReply calls the handler. If that hides its error behind an error reply, withReply undoes its writes, and writes the reply alone.
+// withReply calls the handler. If the handler returns nil after an error reply, withReply undoes its writes, and writes only the reply.
 func (r *effectRun) withReply(ctx context.Context, tx *sql.Tx, msg *message.Message) ([]*message.Message, error) {
 	scope := txcontext.ScopeOf(ctx)
 	r.replies = replies{operation: operationOf(r.metadata)}

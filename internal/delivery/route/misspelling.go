@@ -1,7 +1,7 @@
 package route
 
 // Types of one topic often look alike, such as OrderPaid and OrderUnpaid, or PriceSetV1 and PriceSetV2. So the distance between two whole
-// names would accuse many that are right. This file compares them word by word instead.
+// names would report many correct ones. This file compares them word by word instead.
 
 import (
 	"regexp"
@@ -72,8 +72,8 @@ func haveOneTypo(a, b []string) bool {
 	return false
 }
 
-// isTypo reports whether two words begin alike, and differ in one letter. A "y" counts as an "i", so "payed" and
-// "paid" match. Another first letter usually makes another word, as in "locked" and "blocked".
+// isTypo reports whether two words begin alike, and differ in one letter. A "y" counts as an "i", so OrderPayed and
+// OrderPaid match. Another first letter usually makes another word, as in "locked" and "blocked".
 func isTypo(a, b string) bool {
 	if min(len(a), len(b)) < minTypoLength || a[0] != b[0] || strings.ContainsAny(a, "0123456789") {
 		return false

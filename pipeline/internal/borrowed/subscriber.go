@@ -43,7 +43,7 @@ var (
 	}
 )
 
-// Subscriber has subscriptions that end only with their context. Meanwhile it subscribes again whenever the owned subscriber fails.
+// Subscriber subscribes again whenever the owned subscriber fails, so a subscription ends only with its context.
 type Subscriber struct {
 	owned  message.Subscriber
 	logger watermill.LoggerAdapter
@@ -103,7 +103,7 @@ func pass(ctx context.Context, msg *message.Message, out chan<- *message.Message
 	}
 }
 
-// Down names each subscription that should deliver messages, and cannot.
+// Down names each subscription that has failed, unless its context has ended.
 func (s *Subscriber) Down() error {
 	var errs []error
 	for _, sub := range s.all() {
