@@ -17,7 +17,6 @@ import (
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/home"
 	"github.com/millrace-go/millrace/internal/process/loop"
-	"github.com/millrace-go/millrace/internal/views/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/metrics"
@@ -184,37 +183,4 @@ type kafkaTracer struct{ event.Tracer }
 func (t kafkaTracer) StartStep(step event.Step, msg *message.Message) func(event.StepResult) {
 	step.System = "kafka"
 	return t.Tracer.StartStep(step, msg)
-}
-
-// brokerFacts answers the cleaner's questions to Kafka. They are rare, so no client stays open between them.
-type brokerFacts struct {
-	connection kafka.Connection
-	logger     watermill.LoggerAdapter
-}
-
-func (b brokerFacts) committed(ctx context.Context, consumer, topic string) (map[int32]int64, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	return topicinfo.NextOffsets(ctx, client, consumer, topic)
-}
-
-func (b brokerFacts) unreadSince(ctx context.Context, topic string, committed map[int32]int64) (time.Time, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return time.Time{}, err
-	}
-	defer client.Close()
-	return topicinfo.UnreadSince(ctx, client, topic, committed)
-}
-
-func (b brokerFacts) retained(ctx context.Context, topic string) (time.Duration, error) {
-	client, err := b.connection.NewClient(b.logger)
-	if err != nil {
-		return 0, err
-	}
-	defer client.Close()
-	return topicinfo.Retained(ctx, client, topic)
 }
