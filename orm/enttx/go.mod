@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	entgo.io/ent v0.14.6
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/millrace-go/millrace v0.0.0-20270109144647-53e06f9cbc97
+	github.com/millrace-go/millrace v0.0.0-20270109154041-deb1d34d5f6e
 	github.com/stretchr/testify v1.12.1
 )
 
