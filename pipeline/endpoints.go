@@ -8,7 +8,6 @@ import (
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/millrace-go/millrace/internal/status/ledgermetrics"
@@ -20,28 +19,28 @@ import (
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
 //	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s.
-//	              503 with the remedy while the database lacks a migration or a right without which events stop
+//	              503 with the remedy while the database lacks a migration or a right without which events stop.
+//	              503 while a Transport's Ping fails, or one of its subscriptions is down
 //
-// The metrics go into your registry. With nil, Endpoints makes one that also has the metrics of Go and of the process.
+// The metrics go into your registerer. If that is a registry, such as prometheus.DefaultRegisterer, /metrics serves all of it. With nil,
+// or with a registerer that cannot be read, such as a result of prometheus.WrapRegistererWith, /metrics serves the pipeline's metrics
+// and those of Go and of the process. It does not add that wrapper's labels or prefix.
 //
 // /readyz does not call [Pipeline.Health]. If it did, one stuck partition would make the service unready, and block the rollout of the
 // fix.
-func (p *Pipeline) Endpoints(registry *prometheus.Registry) (http.Handler, error) {
-	if registry == nil {
-		registry = prometheus.NewRegistry()
-		registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	}
-	if err := p.register(registry); err != nil {
+func (p *Pipeline) Endpoints(registerer prometheus.Registerer) (http.Handler, error) {
+	registerer, served := withGatherer(registerer)
+	if err := p.register(registerer); err != nil {
 		return nil, fmt.Errorf("pipeline: endpoints: %w", err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(served, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
 	mux.HandleFunc("GET /readyz", p.ready)
 	return mux, nil
 }
 
-func (p *Pipeline) register(registry *prometheus.Registry) error {
+func (p *Pipeline) register(registry prometheus.Registerer) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.subscriberMetrics.Load() != nil {
@@ -69,8 +68,11 @@ func (p *Pipeline) register(registry *prometheus.Registry) error {
 	return nil
 }
 
-// sharedCollectors returns the collectors of relay and upkeep, if this process runs them. The caller holds mu.
+// sharedCollectors returns the collectors of the broker, and those of relay and upkeep if this process runs them. The caller holds mu.
 func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
+	if all, err = p.broker.collectors(); err != nil {
+		return nil, err
+	}
 	if p.config.Upkeep.Mode == UpkeepOn {
 		all = append(all, metrics.NewRetentionCollector(p.retentionStats), ledgermetrics.NewCollector(p.reconciliationStats, nil))
 	}
@@ -82,15 +84,7 @@ func (p *Pipeline) sharedCollectors() (all []prometheus.Collector, err error) {
 	if err := errors.Join(outboxErr, inboxErr); err != nil {
 		return nil, err
 	}
-	all = append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox)
-	if p.config.Broker == Postgres {
-		cursors, err := metrics.NewCursorCollector(p.db, metrics.CursorConfig{Schema: p.config.Schema})
-		return append(all, cursors), err
-	}
-	if p.kafkaMetrics, err = metrics.NewKafkaCollector(p.db, metrics.KafkaConfig{Schema: p.config.Schema, Connection: p.config.Connection}); err != nil {
-		return nil, err
-	}
-	return append(all, p.kafkaMetrics), nil
+	return append(all, metrics.NewRelayCollector(p.RelayStats), outbox, inbox), nil
 }
 
 func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
@@ -104,10 +98,17 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	pinged := make(chan error, 1)
+	go func() { pinged <- p.broker.ping(ctx) }()
 	full, err := p.probe.Ask(ctx, p.db, func(ctx context.Context, conn *sql.Conn) error { return p.setup.Ask(ctx, conn) })
+	unreachable := <-pinged != nil
 	switch fault := p.setup.Fault(); {
 	case fault != nil && err == nil:
 		http.Error(w, fault.Error(), http.StatusServiceUnavailable)
+	case unreachable && err == nil: // the errors of a broker's client may have its password, so only the log gets them
+		http.Error(w, "the broker is unreachable: the log has the cause", http.StatusServiceUnavailable)
+	case !p.broker.subscribed() && err == nil:
+		http.Error(w, "a subscription to the broker is down: the log has the cause", http.StatusServiceUnavailable)
 	case full && err == nil:
 		http.Error(w, "ready, but the pool is full", http.StatusOK)
 	case full:
@@ -115,13 +116,4 @@ func (p *Pipeline) ready(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, "PostgreSQL is unreachable", http.StatusServiceUnavailable)
 	}
-}
-
-func (p *Pipeline) closeMetrics() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.kafkaMetrics == nil {
-		return nil
-	}
-	return p.kafkaMetrics.Close()
 }

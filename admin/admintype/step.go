@@ -10,7 +10,7 @@ type Step struct {
 	At        time.Time `json:"at"`
 	EventID   string    `json:"event_id,omitempty"` // only if the step belongs to an event that follows from the traced one
 	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
-	Source    string    `json:"source"`             // outbox, kafka, log, inbox, call, replay or operator
+	Source    string    `json:"source"`             // outbox, kafka, log, broker, inbox, call, replay or operator
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`
 	Topic     string    `json:"topic,omitempty"`
@@ -33,7 +33,7 @@ type Step struct {
 }
 
 // Sent reports whether the step is the event's receipt.
-func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" }
+func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" || s.Source == "broker" }
 
 // Details describes the step in one line.
 func (s Step) Details() string {

@@ -24,10 +24,11 @@
 //	follow_up.go    the events that a handler writes
 //	call_state.go   rate limits, and calls to other systems
 //	skips.go        events without a route
+//	types.go        events that a user's router does not want
 //	slice_taker.go  several events in one call of a handler
 //	crash_guard.go  events that crash the process
 //
-// The remaining files can be read in any order, such as outage.go, error_text.go and trace.go.
+// The remaining files can be read in any order, such as outage.go, error_text.go, request_reply.go and trace.go.
 //
 // # Terms
 //
