@@ -124,7 +124,8 @@ func TestCommandsLeaveWhatAServiceKeepsUnlessASettingSaysOtherwise(t *testing.T)
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{-1}', '{-1}', '{1}', 1 from millrace.outbox;
 		insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, updated_at)
-		values ('mails', 'gone', 'done', 'users', '', clock_timestamp() - interval '20 days')`)
+		values ('mails', 'gone', 'done', 'users', '', clock_timestamp() - interval '20 days'),
+		       ('mails', 'latest', 'done', 'users', '', clock_timestamp())`) // the rows of a consumer's last hour always stay
 	environment := []string{"MILLRACE_DATABASE_URL=" + dsn, "MILLRACE_BROKER=other"}
 	do := func(code int, args ...string) string {
 		t.Helper()
@@ -132,7 +133,7 @@ func TestCommandsLeaveWhatAServiceKeepsUnlessASettingSaysOtherwise(t *testing.T)
 		require.Equal(t, code, r.code, "%s%s", r.stdout, r.stderr)
 		return strings.Join(strings.Fields(r.stderr), " ")
 	}
-	const rows = "select (select count(*) from millrace.outbox) + (select count(*) from millrace.inbox)"
+	const rows = "select (select count(*) from millrace.outbox) + (select count(*) from millrace.inbox where event_id = 'gone')"
 	purge := []string{"inbox", "purge", "--older-than", "15d", "--reason", "r", "--yes"}
 
 	require.Contains(t, do(0, "retention", "run", "--dry-run"), "Set retention.outbox")
