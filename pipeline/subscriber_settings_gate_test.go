@@ -142,11 +142,19 @@ func TestEachSettingOfSubscriberWithWorksOrIsRefused(t *testing.T) {
 			require.False(m.t, testkit.Receive(m.t, hasTx))
 			m.await(m.rows, "a done")
 		},
+		"Types": func(m *team) {
+			m.runWith(handlers.ConsumerConfig{Types: []string{"order.paid"}}, failing)
+			m.write("a")
+			m.awaitTrue("select count(*) = 1 from millrace.inbox where state = 'done' and unrouted_type = 'x'")
+		},
 		"RateLimit":              refused(handlers.ConsumerConfig{RateLimit: handlers.RateLimit{Events: 1}}, "add Watermill's Throttle"),
 		"NoCircuitBreaker":       refused(handlers.ConsumerConfig{NoCircuitBreaker: true}, "needs Consume"),
 		"IdempotencyKeyLifetime": refused(handlers.ConsumerConfig{IdempotencyKeyLifetime: time.Hour}, "needs Consume"),
 	}
 	for field := range reflect.TypeFor[handlers.ConsumerConfig]().Fields() {
+		if !field.IsExported() {
+			continue
+		}
 		t.Run(field.Name, func(t *testing.T) {
 			t.Parallel()
 			require.Contains(t, cases, field.Name)
