@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/closing"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -67,7 +68,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 	sub.down.Store(&errNoAnswer)
 	s.mu.Lock()
-	s.subscriptions = append(slices.DeleteFunc(s.subscriptions, func(old *subscription) bool { return isClosed(old.ended) }), sub)
+	s.subscriptions = append(slices.DeleteFunc(s.subscriptions, func(old *subscription) bool { return delivery.IsClosed(old.ended) }), sub)
 	s.mu.Unlock()
 
 	received, out := make(chan *message.Message), make(chan *message.Message)
@@ -107,7 +108,7 @@ func pass(ctx context.Context, msg *message.Message, out chan<- *message.Message
 func (s *Subscriber) Down() error {
 	var errs []error
 	for _, sub := range s.all() {
-		if cause := sub.down.Load(); cause != nil && !isClosed(sub.stopped) {
+		if cause := sub.down.Load(); cause != nil && !delivery.IsClosed(sub.stopped) {
 			errs = append(errs, fmt.Errorf("its subscription to %s is down: %w", sub.topic, *cause))
 		}
 	}
@@ -130,7 +131,7 @@ func (s *Subscriber) Owned() message.Subscriber { return s.owned }
 // Stranded reports whether a Subscribe of the owned subscriber has failed, and all its channels have closed since. Its Close has no
 // message to wait for then, but that of watermill-nats waits for the failed subscription until its CloseTimeout, and fails.
 func (s *Subscriber) Stranded() bool {
-	return s.failed.Load() && !slices.ContainsFunc(s.all(), func(sub *subscription) bool { return !isClosed(sub.ended) })
+	return s.failed.Load() && !slices.ContainsFunc(s.all(), func(sub *subscription) bool { return !delivery.IsClosed(sub.ended) })
 }
 
 // CloseStranded closes the owned subscriber, gives that up at the deadline, and only logs a failure.
@@ -224,14 +225,5 @@ func (s *subscription) works() {
 	if s.down.Swap(nil) != nil {
 		s.failures = 0
 		s.outage.Ended(s.logger, lines, nil)
-	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
 	}
 }
