@@ -142,6 +142,11 @@ func (c *Client) planRepair(ctx context.Context, request *RepairRequest) (plan R
 	if out.passed, err = c.findPassed(ctx, *request, events); err != nil {
 		return plan, out, err
 	}
+	if len(out.passed.by) > 0 { // a running repair may have sent both events since the pick
+		if events, found, err = c.pickEvents(ctx, c.db, *request, out.risk); err != nil {
+			return plan, out, err
+		}
+	}
 	for _, e := range events {
 		if out.passed.has(e) {
 			plan.addPassed(RepairEvent{EventID: e.ID, Shard: e.Shard, Position: e.Position, Topic: e.topic}, out.passed.by[e.ID])
