@@ -18,6 +18,6 @@ package admin
 //	client, change, errors  what all share
 //	read                    lists, single events and traces
 //	inbox, correct, replay  a consumer's failed events, and its pause
-//	outbox                  the events that a relay has parked, and its pauses
+//	outbox*                 the events that a relay has parked, its pauses, and where it sends
 //	refill*, repair*        events that a consumer or a topic lacks
 //	job*                    replays, refills and repairs while they run

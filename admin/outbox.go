@@ -1,13 +1,14 @@
 package admin
 
 import (
-	"context"
 	"errors"
+	"fmt"
+	"maps"
 
 	"github.com/millrace-go/millrace/admin/admintype"
-	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/outboxstore"
-	"github.com/millrace-go/millrace/internal/base/kind"
+	"github.com/millrace-go/millrace/internal/database/outboxdb"
+	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 // ParkedSelection selects events that a relay has parked.
@@ -19,15 +20,55 @@ type ParkedSelection struct {
 }
 
 // RetryParked makes a relay try retrying, quarantined or scheduled events at once, and resets their attempts. Later events of their
-// keys still wait for them. A scheduled event is sent early only if you name it, or select the state "scheduled".
+// keys still wait for them. A scheduled event has not failed, so it is sent early only if you name it, or select the state "scheduled".
 func (c *Client) RetryParked(events ParkedSelection) Change[[]admintype.OutboxChange] {
-	return c.inOutbox(events, nil, (*outboxstore.Operator).Retry)
+	meant := events.EventIDs != nil || events.Filter.State == parkedScheduled
+	return c.inOutbox("retry", events, nil, func(t *parkedTarget) error {
+		if t.before.State == parkedScheduled && !meant {
+			return fmt.Errorf("%w: it is scheduled: to send it early, give its id or select the state scheduled", outboxstore.ErrWrongState)
+		}
+		return t.retry()
+	})
 }
 
-// SkipParked lets the later events of a key pass the event that blocks them. The skipped event stays quarantined, and a later
-// RetryParked sends it out of order.
+func (t *parkedTarget) retry() error {
+	switch t.before.State {
+	case parkedBlocked:
+		return fmt.Errorf("%w: it is blocked: %s", outboxstore.ErrWrongState, t.obstacle())
+	case parkedDiscarded:
+		return errDiscardIsFinal
+	}
+	t.after.State, t.after.Attempts, t.dueNow = parkedRetrying, 0, true
+	return nil
+}
+
+var errDiscardIsFinal = fmt.Errorf("%w: it is discarded, which is final", outboxstore.ErrWrongState)
+
+// obstacle says what a blocked event waits for, and what to do about it.
+func (t *parkedTarget) obstacle() string {
+	switch p := t.before; {
+	case p.WaitsFor != "":
+		return fmt.Sprintf("it waits for event %s of its key, which is %s: retry, skip or discard that one", p.WaitsFor, p.WaitsForState)
+	case p.Paused:
+		return fmt.Sprintf("its aggregate %s/%s is paused: resume that", p.AggregateType, p.AggregateID)
+	default:
+		return "nothing is before it any more: its relay is about to release it"
+	}
+}
+
+// SkipParked lets the later events of a key pass the retrying or quarantined event that blocks them. The skipped event stays
+// quarantined, and a later RetryParked sends it out of order.
 func (c *Client) SkipParked(events ParkedSelection) Change[[]admintype.OutboxChange] {
-	return c.inOutbox(events, nil, (*outboxstore.Operator).Skip)
+	return c.inOutbox("skip", events, nil, func(t *parkedTarget) error {
+		switch {
+		case t.before.State == parkedBlocked:
+			return fmt.Errorf("%w: it is blocked, so others do not wait for it: %s", outboxstore.ErrWrongState, t.obstacle())
+		case !t.before.Blocks:
+			return fmt.Errorf("%w: it is %s and nothing waits for it: there is nothing to skip", outboxstore.ErrWrongState, t.before.State)
+		}
+		t.after.State, t.after.Blocks, t.after.DueAt = parkedQuarantined, false, nil
+		return nil
+	})
 }
 
 // DiscardParked gives up unsent events, which then stop blocking their keys. You cannot undo this. An earlier attempt whose answer was
@@ -36,71 +77,60 @@ func (c *Client) SkipParked(events ParkedSelection) Change[[]admintype.OutboxCha
 // You can also name events that are pending. Their relay discards these, and Apply waits up to 15 s for that. The event's Err says if
 // it was sent first, or if no relay has answered. The request then stays stored.
 func (c *Client) DiscardParked(events ParkedSelection) Change[[]admintype.OutboxChange] {
-	return c.inOutbox(events, nil, (*outboxstore.Operator).Discard)
-}
-
-// EditParked changes the topic or the metadata that parked events are sent with. It works in every state except discarded.
-func (c *Client) EditParked(events ParkedSelection, edit admintype.Edit) Change[[]admintype.OutboxChange] {
-	return c.inOutbox(events, edit.Validate(), func(o *outboxstore.Operator, ctx context.Context, op outboxstore.Operation) ([]admintype.OutboxChange, error) {
-		return o.Edit(ctx, edit, op)
-	})
-}
-
-// AssignParked records who repairs parked events. An empty owner removes the assignment.
-func (c *Client) AssignParked(events ParkedSelection, owner string) Change[[]admintype.OutboxChange] {
-	return c.inOutbox(events, nil, func(o *outboxstore.Operator, ctx context.Context, op outboxstore.Operation) ([]admintype.OutboxChange, error) {
-		return o.Assign(ctx, owner, op)
-	})
-}
-
-func (c *Client) inOutbox(
-	events ParkedSelection, invalid error, do func(*outboxstore.Operator, context.Context, outboxstore.Operation) ([]admintype.OutboxChange, error),
-) Change[[]admintype.OutboxChange] {
-	return listed[admintype.OutboxChange]{
-		name:  func(e admintype.OutboxChange) (inbox.Ref, error) { return inbox.Ref{EventID: e.EventID}, e.Err },
-		skips: events.EventIDs == nil,
-		do: func(ctx context.Context, only []inbox.Ref, by inbox.By, dryRun bool) ([]admintype.OutboxChange, error) {
-			operator, err := c.operator(by)
-			if err != nil {
-				return nil, err
-			}
-			op := outboxstore.Operation{EventIDs: events.EventIDs, Matching: events.Filter, Expect: exactly(only), Reason: by.Reason, DryRun: dryRun}
-			if only != nil {
-				op.EventIDs = nil
-				for _, ref := range only {
-					op.EventIDs = append(op.EventIDs, ref.EventID)
-				}
-			}
-			return do(operator, ctx, op)
-		},
-	}.change(errors.Join(invalid, events.Filter.Validate()))
-}
-
-// PauseSending stops all relays from sending the events of a topic, or of an aggregate in all topics, until ResumeSending. Set only
-// the Topic of target, or its AggregateType and AggregateID. Sends in progress finish, and the pause outlasts restarts. If it exists
-// already, the error has the kind Conflict.
-func (c *Client) PauseSending(target admintype.Pause) Change[struct{}] {
-	return c.pauseRelays(target, (*outboxstore.Operator).Pause)
-}
-
-// ResumeSending ends a pause. The waiting events are sent in order. Without such a pause, the error has the kind NotFound.
-func (c *Client) ResumeSending(target admintype.Pause) Change[struct{}] {
-	return c.pauseRelays(target, (*outboxstore.Operator).Resume)
-}
-
-func (c *Client) pauseRelays(target admintype.Pause, do func(*outboxstore.Operator, context.Context, admintype.Pause, bool) error) Change[struct{}] {
-	return ofOne(target.Validate(), func(ctx context.Context, by inbox.By, dryRun bool) (struct{}, error) {
-		operator, err := c.operator(by)
-		if err != nil {
-			return struct{}{}, err
+	return c.inOutbox(outboxDiscard, events, nil, func(t *parkedTarget) error {
+		if t.before.State == parkedDiscarded {
+			return fmt.Errorf("%w: it is discarded already", outboxstore.ErrWrongState)
 		}
-		pause := target
-		pause.Reason = by.Reason
-		return struct{}{}, do(operator, ctx, pause, dryRun)
-	}, target.String())
+		t.after.State, t.after.Blocks, t.after.DueAt = parkedDiscarded, false, nil
+		return nil
+	})
 }
 
-func (c *Client) operator(by inbox.By) (*outboxstore.Operator, error) {
-	operator, err := outboxstore.NewOperator(c.db, outboxstore.OperatorConfig{Schema: c.config.Schema, Actor: by.Actor})
-	return operator, kind.Invalid.Mark(err)
+// EditParked changes the topic or the metadata that parked events are sent with. It works in every state except discarded, and Apply
+// requires a reason.
+func (c *Client) EditParked(events ParkedSelection, edit admintype.Edit) Change[[]admintype.OutboxChange] {
+	return c.inOutbox(outboxEdit, events, edit.Validate(), func(t *parkedTarget) error {
+		if t.before.State == parkedDiscarded {
+			return errDiscardIsFinal
+		}
+		if edit.Topic != "" {
+			t.after.TopicOverride = edit.Topic
+			if edit.Topic == t.before.Topic {
+				t.after.TopicOverride = ""
+			}
+		}
+		if t.after.MetadataOverride == nil {
+			t.after.MetadataOverride = map[string]*string{}
+		}
+		maps.Copy(t.after.MetadataOverride, edit.Metadata)
+		retry := t.before.State == parkedRetrying || t.before.State == parkedQuarantined
+		if edit.Retry != nil {
+			retry = *edit.Retry
+		}
+		if retry {
+			return t.retry()
+		}
+		return nil
+	})
 }
+
+// AssignParked records who repairs parked events, in any state. An empty owner removes the assignment.
+func (c *Client) AssignParked(events ParkedSelection, owner string) Change[[]admintype.OutboxChange] {
+	var invalid error
+	if !postgres.IsText(owner) || len(owner) > outboxdb.MaxColumnLength {
+		invalid = errors.New("the owner is too long, or has a NUL byte or invalid UTF-8")
+	}
+	return c.inOutbox("assign", events, invalid, func(t *parkedTarget) error {
+		t.after.Owner = owner
+		return nil
+	})
+}
+
+// The states of a parked event, as outbox_parked stores them.
+const (
+	parkedScheduled   = "scheduled"
+	parkedRetrying    = "retrying"
+	parkedBlocked     = "blocked"
+	parkedQuarantined = "quarantined"
+	parkedDiscarded   = "discarded"
+)

@@ -7,7 +7,6 @@ import (
 	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/inspection"
-	"github.com/millrace-go/millrace/internal/admin/outboxstore"
 	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
@@ -35,12 +34,13 @@ func (c *Client) Parked(ctx context.Context, filter admintype.ParkedFilter) ([]a
 	if err := filter.Validate(); err != nil {
 		return nil, fmt.Errorf("admin: %w", kind.Invalid.Mark(err))
 	}
-	return outboxstore.NewReader(c.db, c.config.Schema).List(ctx, filter)
+	return c.outbox().List(ctx, filter)
 }
 
 // Written returns an event of the outbox in any state, with its payload. For an unknown id, the error has the kind NotFound.
 func (c *Client) Written(ctx context.Context, eventID string) (admintype.EventDetail, error) {
-	return outboxstore.NewReader(c.db, c.config.Schema).Show(ctx, eventID, true)
+	shown, err := c.outbox().Show(ctx, eventID, true)
+	return shown.EventDetail, err
 }
 
 // Trace returns what this database has recorded of an event, the oldest step first: when it was written and sent, and what each
@@ -59,9 +59,5 @@ func (c *Client) Trace(ctx context.Context, eventID string) ([]admintype.Step, e
 // OutboxTotals counts the outbox's events in each state, exactly and at one moment. It examines every waiting event and counts all
 // receipts, so do not call it every second.
 func (c *Client) OutboxTotals(ctx context.Context) (admintype.Totals, error) {
-	operator, err := c.operator(inbox.By{})
-	if err != nil {
-		return admintype.Totals{}, err
-	}
-	return operator.Stats(ctx)
+	return c.outbox().Stats(ctx)
 }

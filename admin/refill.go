@@ -37,7 +37,7 @@ type RefillRequest struct {
 	// Ranges limits the refill to these offsets, such as those from kafka.SubscriberConfig.OnLost. The default is all events,
 	// including those with an unknown offset.
 	Ranges []ledger.OffsetRange
-	// NotReceived limits the refill to the consumer's findings of ledger.KindNotReceived. It replaces Ranges on a broker without offsets,
+	// NotReceived limits the refill to the consumer's findings of reconciliation.KindNotReceived. It replaces Ranges on a broker without offsets,
 	// and excludes Ranges, Skipped, New and Peer. No archive is read, because retention keeps these events.
 	NotReceived bool
 	// Skipped selects the events that the consumer has skipped because it had no route for them, instead of those that it never

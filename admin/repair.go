@@ -54,7 +54,7 @@ type RepairRequest struct {
 	// EventIDs limits the repair to these events, 1 to 10,000 of them. Nil means all. An event whose finding is part of another
 	// finding is sent only if you name it here.
 	EventIDs []string
-	// Kind is the kind of finding to repair. KindMissingInTopic is the default and the only valid value.
+	// Kind is the kind of finding to repair. "missing_in_topic" is the default and the only valid value.
 	Kind string
 	// Limit is the maximum number of events. The default, 0, means all.
 	Limit int64
@@ -69,7 +69,7 @@ type RepairRequest struct {
 }
 
 func (r *RepairRequest) setDefaults() {
-	r.Kind = cmp.Or(r.Kind, ledger.KindMissingInTopic)
+	r.Kind = cmp.Or(r.Kind, reconciliation.KindMissingInTopic)
 	if len(r.EventIDs) > 0 { // an id counts once
 		r.EventIDs = slices.Compact(slices.Sorted(slices.Values(r.EventIDs)))
 	}
@@ -80,8 +80,8 @@ func (r *RepairRequest) setDefaults() {
 func (r RepairRequest) Validate() error {
 	r.setDefaults()
 	var errs []error
-	if r.Kind != ledger.KindMissingInTopic {
-		errs = append(errs, fmt.Errorf("Kind %q cannot be repaired by sending an event, only %s can", r.Kind, ledger.KindMissingInTopic))
+	if r.Kind != reconciliation.KindMissingInTopic {
+		errs = append(errs, fmt.Errorf("Kind %q cannot be repaired by sending an event, only %s can", r.Kind, reconciliation.KindMissingInTopic))
 	}
 	if r.EventIDs != nil && len(r.EventIDs) == 0 || len(r.EventIDs) > reconciliation.MaxNamed {
 		errs = append(errs, fmt.Errorf("EventIDs are %d, not 1 to %d", len(r.EventIDs), reconciliation.MaxNamed))

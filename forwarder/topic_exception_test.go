@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/forwarder"
 	"github.com/millrace-go/millrace/internal/admin/outboxstore"
+	"github.com/millrace-go/millrace/internal/tools/operate"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
@@ -184,7 +185,7 @@ func TestAnExceptionOutlastsAddedPartitionsAndKeepsThePreviousReleaseOff(t *test
 	db, topic := testkit.Migrated(t), testkit.Topic(t, 3)
 	produceKeys(t, topic, kafka.PartitionerLibrdkafka, 1, placedKeys)
 	relayKeys(t, db, topic, confirming(t, db, ""))
-	operator, err := outboxstore.NewOperator(db, outboxstore.OperatorConfig{Actor: "ann"})
+	operator, err := operate.New(db, "ann")
 	require.NoError(t, err)
 	require.ErrorIs(t, operator.ConfirmPartitions(t.Context(), topic, 3, "as 0.14.0 advises", false), outboxstore.ErrConfirmed)
 

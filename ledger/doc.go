@@ -17,7 +17,7 @@
 // the new events and not the size of the tables.
 //
 // If PostgreSQL is the broker, or with Config.OtherBroker, a run reads no topic. It reports each event that a consumer should have
-// received by now as [KindNotReceived].
+// received by now as "not_received".
 //
 // The consumers of other services count too, if you name their databases as a [Peer].
 //

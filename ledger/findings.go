@@ -7,34 +7,11 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// The kinds of findings. If several findings describe one fault, the first in this list stays open and the others get the
-// state "part".
-const (
-	KindNoIntent           = "no_intent"            // an operation without event
-	KindPayloadMismatch    = "payload_mismatch"     // a record with the id of an event and another payload
-	KindMissingInTopic     = "missing_in_topic"     // acknowledged, and not in the topic
-	KindReceiptWithoutRow  = "receipt_without_row"  // a receipt of an event that is not in the outbox
-	KindSecondID           = "second_id"            // a record of an unknown id for an event that the outbox has under another
-	KindExtraInTopic       = "extra_in_topic"       // a record that no event of the outbox accounts for
-	KindEffectWithoutEvent = "effect_without_event" // an inbox row of an event that is not in the outbox
-	KindProjectionBehind   = "projection_behind"    // a target below what its consumer has done
-	KindProjectionAhead    = "projection_ahead"     // a target above what its consumer has done
-	KindVersionGap         = "version_gap"          // a version missing between others of its aggregate
-	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: admin.Client.Refill
-	KindDuplicateOperation = "duplicate_operation"  // a Source lists an id twice, or more operations for a version than it has events
-	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or admin.Client.Refill
-	KindUncertainRestore   = "uncertain_restore"    // records whose effects a restore may have lost, and that the consumer could not safely read again
-	KindPeerUnreachable    = "peer_unreachable"     // the run could not ask a Peer or about a Reader; it cannot be explained
-	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: admin.Client.Refill
-)
-
-// FindingOpen is the State of a finding on which a person must act. After "millrace reconcile explain", its State is "explained".
-const FindingOpen = "open"
-
 // Finding is a discrepancy that a run found. Kind and Subject identify it across runs. The other fields are set where known.
+// docs/production/reconciliation.md lists the kinds, such as "missing_in_topic".
 //
 // A finding stays open until a run sees that it is put right, or until you explain it. It also stays open when its evidence is deleted,
-// or when a run lacks its source, target or consumer. The exception is KindExtraInTopic, which expires with its record.
+// or when a run lacks its source, target or consumer. The exception is "extra_in_topic", which expires with its record.
 type Finding struct {
 	ID               int64      `json:"id,omitempty"` // place in the listing of its run
 	Kind             string     `json:"kind"`
@@ -54,7 +31,7 @@ type Finding struct {
 	Position         *int64     `json:"position,omitempty"`
 	CommittedAt      *time.Time `json:"committed_at,omitempty"` // of the operation, of the event before a gap, or of a lost event
 	Detail           string     `json:"detail"`
-	State            string     `json:"state"`
+	State            string     `json:"state"`    // "open": a person must act; "explained"; or "part" of another finding
 	FoundAt          time.Time  `json:"found_at"` // when a run first found it
 }
 

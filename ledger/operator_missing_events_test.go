@@ -61,7 +61,7 @@ func TestAnEventIsWrittenForEachOperationThatHasNoneAndOnlyOnce(t *testing.T) {
 	s.settled()
 	report = s.run(config)
 	require.Len(t, report.Anomalies, 1, "the receipt of the row that is gone")
-	require.Equal(t, ledger.KindReceiptWithoutRow, report.Anomalies[0].Kind)
+	require.Equal(t, reconciliation.KindReceiptWithoutRow, report.Anomalies[0].Kind)
 
 	gone.OperationIDs = []string{"unknown"}
 	_, err = s.ledger(config).Intend(t.Context(), gone, write(""))

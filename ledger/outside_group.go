@@ -22,10 +22,10 @@ var readerMarkSQL string
 // offset that someone has moved. Use a Peer where you can.
 //
 // A group without offsets has read nothing, also if they have expired. A record that Kafka deletes before a run has seen the group
-// past it is KindBehindLog, so reconcile more often than the topic deletes records. Only the first run takes the offsets as they are.
+// past it is "behind_log", so reconcile more often than the topic deletes records. Only the first run takes the offsets as they are.
 //
 // Your database remembers the reader, and every cleaner waits for it. A run that is not given it, or may not describe the group,
-// reports KindPeerUnreachable. To retire a reader, remove it from Config.Readers, and give its name to retention.Cleaner.Forget.
+// reports "peer_unreachable". To retire a reader, remove it from Config.Readers, and give its name to retention.Cleaner.Forget.
 type Reader struct {
 	Name   string   `json:"name"` // of the group
 	Topics []string `json:"topics"`

@@ -319,7 +319,7 @@ func TestARunWithoutThePeerUnlocksNothingUntilThePeerIsForgotten(t *testing.T) {
 	report := s.run(s.with())
 	require.Equal(t, []string{"peer_unreachable billing"}, found(report))
 	require.EqualValues(t, 4, report.Categories[ledger.Unknown])
-	require.ErrorContains(t, s.store().Explain(t.Context(), ledger.KindPeerUnreachable, "billing", by), "cannot balance")
+	require.ErrorContains(t, s.store().Explain(t.Context(), reconciliation.KindPeerUnreachable, "billing", by), "cannot balance")
 	require.Zero(t, s.deleted())
 
 	s.retire("billing/*")

@@ -12,6 +12,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/header"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 // Producer is another program that writes to topics of this outbox. Its records, and your consumers' inbox rows for them, are no
@@ -122,7 +123,7 @@ func (r *run) withoutOthersRecords(found []Finding, records []record) []Finding 
 			others[fmt.Sprintf("%s/%d", rec.in.name, rec.offset)] = true
 		}
 	}
-	return slices.DeleteFunc(found, func(f Finding) bool { return f.Kind != KindPayloadMismatch && others[f.Subject] })
+	return slices.DeleteFunc(found, func(f Finding) bool { return f.Kind != reconciliation.KindPayloadMismatch && others[f.Subject] })
 }
 
 // withoutOthersEffects drops the findings about inbox rows whose ids need not be in the outbox. Such a row may be for another producer's

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/ledger"
 )
 
@@ -34,7 +35,7 @@ func TestRecordsOfANamedProducerAreNoFindingsAndHideNone(t *testing.T) {
 		return found(report)
 	}
 	at := func(kind, offset string) string { return kind + " " + s.topic + "/0/" + offset }
-	theirs := []string{at(ledger.KindExtraInTopic, "2"), at(ledger.KindExtraInTopic, "3")}
+	theirs := []string{at(reconciliation.KindExtraInTopic, "2"), at(reconciliation.KindExtraInTopic, "3")}
 	unnamed := run()
 	require.Subset(t, unnamed, theirs)
 
@@ -45,7 +46,7 @@ func TestRecordsOfANamedProducerAreNoFindingsAndHideNone(t *testing.T) {
 	}
 	named := run()
 	require.ElementsMatch(t, unnamed, append(theirs, named...))
-	require.Subset(t, named, []string{at(ledger.KindExtraInTopic, "4"), at(ledger.KindPayloadMismatch, "5"), "effect_without_event projector/invented"})
+	require.Subset(t, named, []string{at(reconciliation.KindExtraInTopic, "4"), at(reconciliation.KindPayloadMismatch, "5"), "effect_without_event projector/invented"})
 	require.Len(t, named, 4, "the fourth is the deleted event")
 	require.Equal(t, named, run())
 

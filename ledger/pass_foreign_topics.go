@@ -23,7 +23,7 @@ var inputsSQL string
 // InputReport describes a consumer of this database in a topic that others write, alone or together with this outbox. Their events
 // are no operations of the run, so these numbers are in no category. They are read during the run, after its watermark.
 //
-// A run compares the offsets that the consumer has passed with its inbox, and reports KindSkipped and KindBehindLog. That needs a
+// A run compares the offsets that the consumer has passed with its inbox, and reports "skipped" and "behind_log". That needs a
 // consumer that stores its offsets, as a pipeline does, and the right to read the topic. Otherwise Checked is false.
 type InputReport struct {
 	Consumer string `json:"consumer"`
@@ -86,7 +86,7 @@ type losses struct {
 type pastLosses struct {
 	trailMarks
 	topic    string
-	findings []Finding // of KindBehindLog
+	findings []Finding // of reconciliation.KindBehindLog
 	named    []Finding // the same of this run: the event pass has found events of this outbox among the lost records
 }
 
@@ -94,10 +94,10 @@ type pastLosses struct {
 func (r *run) pastLosses(ctx context.Context, topic string) (past pastLosses, err error) {
 	past.topic = topic
 	elsewhere := func(f Finding) bool { return f.Topic != topic }
-	if past.named, err = findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.id, KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
+	if past.named, err = findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.id, reconciliation.KindBehindLog, "", false, 0, math.MaxInt32); err != nil {
 		return past, err
 	}
-	if past.findings, err = r.current(ctx, KindBehindLog); err != nil {
+	if past.findings, err = r.current(ctx, reconciliation.KindBehindLog); err != nil {
 		return past, err
 	}
 	past.named, past.findings = slices.DeleteFunc(past.named, elsewhere), slices.DeleteFunc(past.findings, elsewhere)
@@ -154,7 +154,7 @@ func (past pastLosses) uncheckable(marks trailMarks, trails []*trail) []Finding 
 	return slices.DeleteFunc(slices.Clone(past.findings), func(f Finding) bool {
 		checked := past.TopicID == marks.TopicID && past.Consumers[f.Consumer][*f.Partition].Lost.has(*f.Offset) &&
 			slices.ContainsFunc(trails, func(t *trail) bool { return t.consumer == f.Consumer && t.Partition == *f.Partition })
-		return checked || f.State != FindingOpen || marks.Consumers[f.Consumer] == nil
+		return checked || f.State != reconciliation.FindingOpen || marks.Consumers[f.Consumer] == nil
 	})
 }
 
@@ -234,7 +234,7 @@ func (p positions) hasAll(s span) bool {
 
 func (t *trail) behindLog(lost span) Finding {
 	return Finding{
-		Kind: KindBehindLog, Subject: fmt.Sprintf("%s/%s/%d/%d", t.consumer, t.Topic, t.Partition, lost.First),
+		Kind: reconciliation.KindBehindLog, Subject: fmt.Sprintf("%s/%s/%d/%d", t.consumer, t.Topic, t.Partition, lost.First),
 		Consumer: t.consumer, Topic: t.Topic, Partition: &t.Partition, Offset: &lost.First,
 		Detail: fmt.Sprintf("the topic deleted offsets %d to %d before the consumer had read them", lost.First, lost.End-1),
 	}

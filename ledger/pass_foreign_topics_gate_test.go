@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/ledger"
 	"github.com/millrace-go/millrace/migrations"
@@ -41,7 +42,7 @@ func TestRecordsOfAnotherOutboxThatWereDeletedUnreadStayAFindingUntilExplained(t
 	g.purge()
 	require.Equal(t, lost, g.findings(), "after a purge")
 
-	require.NoError(t, g.store().Explain(t.Context(), ledger.KindBehindLog, report.Anomalies[0].Subject, by))
+	require.NoError(t, g.store().Explain(t.Context(), reconciliation.KindBehindLog, report.Anomalies[0].Subject, by))
 	require.Empty(t, g.incrementally().Anomalies)
 	require.Empty(t, g.findings())
 }

@@ -104,7 +104,7 @@ func (r *run) walkSource(ctx context.Context, source Source) error {
 		default:
 			found, err = r.sourceNew(ctx, source, at, taken)
 		}
-		if slices.ContainsFunc(found.findings, func(f Finding) bool { return f.Kind == KindDuplicateOperation }) {
+		if slices.ContainsFunc(found.findings, func(f Finding) bool { return f.Kind == reconciliation.KindDuplicateOperation }) {
 			at.Duplicates = true
 			if !at.Whole {
 				err = doubt("it has duplicates")
@@ -281,11 +281,11 @@ func (f fate) outcome(source string, o Operation) (string, []Finding) {
 	case o.Failure != "" && f.Events:
 		return reconciliation.StateFailedBySource, nil
 	case o.Failure != "": // this marker keeps the version pass from reporting a gap
-		finding.Kind, finding.Subject, finding.State = KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), reconciliation.FindingPart
+		finding.Kind, finding.Subject, finding.State = reconciliation.KindVersionGap, fmt.Sprintf("%s/%s/%d", o.AggregateType, o.AggregateID, o.AggregateVersion), reconciliation.FindingPart
 		finding.Detail = "the operation failed, and needs no event"
 		return reconciliation.StateFailedBySource, []Finding{finding}
 	case !f.Events:
-		finding.Kind, finding.Subject, finding.OperationID, finding.Detail = KindNoIntent, source+"/"+o.ID, o.ID, "committed without an event"
+		finding.Kind, finding.Subject, finding.OperationID, finding.Detail = reconciliation.KindNoIntent, source+"/"+o.ID, o.ID, "committed without an event"
 		return reconciliation.StateNoEvent, []Finding{finding}
 	}
 	return *f.State, nil
@@ -293,7 +293,7 @@ func (f fate) outcome(source string, o Operation) (string, []Finding) {
 
 func duplicate(source string, o Operation, detail string) Finding {
 	return Finding{
-		Kind: KindDuplicateOperation, Subject: source + "/" + o.ID, Source: source, OperationID: o.ID,
+		Kind: reconciliation.KindDuplicateOperation, Subject: source + "/" + o.ID, Source: source, OperationID: o.ID,
 		AggregateType: o.AggregateType, AggregateID: o.AggregateID, AggregateVersion: o.AggregateVersion, CommittedAt: &o.CommittedAt, Detail: detail,
 	}
 }

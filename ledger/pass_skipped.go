@@ -75,7 +75,7 @@ func (r *run) passSkipped(ctx context.Context) error {
 	if err != nil || len(stored) == 0 {
 		return err
 	}
-	earlier, err := r.current(ctx, KindSkipped)
+	earlier, err := r.current(ctx, reconciliation.KindSkipped)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func among(findings, earlier []Finding) bool {
 	for _, f := range earlier {
 		subjects[f.Subject] = true
 	}
-	return !slices.ContainsFunc(findings, func(f Finding) bool { return !subjects[f.Subject] && f.Kind != KindUncertainRestore })
+	return !slices.ContainsFunc(findings, func(f Finding) bool { return !subjects[f.Subject] && f.Kind != reconciliation.KindUncertainRestore })
 }
 
 // skippedIn checks one topic for all its consumers, so that it is read at most once.
@@ -170,7 +170,7 @@ func (r *run) skippedIn(ctx context.Context, admin *ask.Admin, check skipCheck) 
 	found := page{place: marks}
 	for _, f := range check.earlier {
 		at := slices.IndexFunc(trails, func(t *trail) bool { return t.consumer == f.Consumer && t.Partition == *f.Partition })
-		if at < 0 && f.State == FindingOpen || at >= 0 && trails[at].keeps(f) {
+		if at < 0 && f.State == reconciliation.FindingOpen || at >= 0 && trails[at].keeps(f) {
 			found.findings = append(found.findings, f)
 		}
 	}
@@ -231,7 +231,7 @@ func (m *trailMarks) narrow(consumer string, trails map[int32]*trail, proven map
 // reopened prepares earlier findings for this run. The end of the run applies their explanations again.
 func reopened(earlier []Finding) []Finding {
 	for i := range earlier {
-		earlier[i].State = FindingOpen
+		earlier[i].State = reconciliation.FindingOpen
 	}
 	return earlier
 }

@@ -74,7 +74,7 @@ func (r *run) passTopic(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	flagged, err := r.current(ctx, KindPayloadMismatch, KindSecondID, KindExtraInTopic)
+	flagged, err := r.current(ctx, reconciliation.KindPayloadMismatch, reconciliation.KindSecondID, reconciliation.KindExtraInTopic)
 	if err != nil {
 		return err
 	}

@@ -118,7 +118,7 @@ func TestEveryPlantedFaultIsFoundAndNothingElseWhileTheSystemIsWrittenTo(t *test
 	require.EqualValues(t, 3, report.States["retrying"])
 	require.EqualValues(t, 5, report.States["failed_by_source"])
 	for _, a := range report.Anomalies {
-		if a.Kind == ledger.KindNoIntent {
+		if a.Kind == reconciliation.KindNoIntent {
 			require.Equal(t, operations[a.OperationID], a.EventID, "the record and the receipt know the event")
 			require.NotNil(t, a.Position)
 			require.NotNil(t, a.Offset)
@@ -140,7 +140,7 @@ func TestEveryPlantedFaultIsFoundAndNothingElseWhileTheSystemIsWrittenTo(t *test
 	report = s.run(s.bare())
 	var kinds, deleted []string
 	for _, a := range report.Anomalies {
-		if a.Kind == ledger.KindReceiptWithoutRow {
+		if a.Kind == reconciliation.KindReceiptWithoutRow {
 			deleted = append(deleted, a.EventID)
 			kinds = append(kinds, a.Kind)
 			continue

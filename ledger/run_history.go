@@ -9,6 +9,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 // A finding is a row of ledger_history, which outlives the runs that list it. Not finding it again closes nothing, because its evidence
@@ -58,7 +59,7 @@ func (r *run) clear(ctx context.Context, tx *sql.Tx, cleared []Finding) error {
 
 // carry adds the open findings to the run that it has neither found again nor cleared.
 func (r *run) carry(ctx context.Context, tx *sql.Tx, next proof) error {
-	unfound, err := r.unfound(ctx, tx, KindDuplicateOperation, KindSkipped, KindBehindLog)
+	unfound, err := r.unfound(ctx, tx, reconciliation.KindDuplicateOperation, reconciliation.KindSkipped, reconciliation.KindBehindLog)
 	if err != nil {
 		return err
 	}
@@ -71,7 +72,7 @@ func (r *run) carry(ctx context.Context, tx *sql.Tx, next proof) error {
 
 // covers reports whether the run would have found a finding about an operation or a consumer's offsets, if the fault still existed.
 func (r *run) covers(f Finding, next proof) bool {
-	if f.Kind == KindDuplicateOperation {
+	if f.Kind == reconciliation.KindDuplicateOperation {
 		return next.Sources[f.Source].Whole && (r.since == nil || f.CommittedAt != nil && !f.CommittedAt.Before(*r.since))
 	}
 	at := slices.IndexFunc(next.Readers, func(t topicReader) bool { return t.Consumer == f.Consumer && t.Topic == f.Topic })
@@ -80,7 +81,7 @@ func (r *run) covers(f Finding, next proof) bool {
 		return f.Peer != "" // the peer has retired its consumer
 	case next.Readers[at].Witness != "": // the exceptions remember what an outside reader has missed
 		return true
-	case f.Kind == KindSkipped || r.isInput(f.Topic) && f.CommittedAt == nil:
+	case f.Kind == reconciliation.KindSkipped || r.isInput(f.Topic) && f.CommittedAt == nil:
 		return next.Trails[f.Topic].Consumers[f.Consumer] != nil
 	}
 	// The event pass names lost events while their offsets lie below the partition's start, and while it can trust their inbox rows.

@@ -9,7 +9,7 @@ import (
 )
 
 // NotComparedReport names a consumer of this outbox's events that stores no offsets, as on watermill-kafka's subscriber. A run cannot
-// report KindSkipped for it, because a deliberate reset of its group looks like a loss.
+// report "skipped" for it, because a deliberate reset of its group looks like a loss.
 type NotComparedReport struct {
 	Consumer string `json:"consumer"`
 	Topic    string `json:"topic"`

@@ -51,7 +51,7 @@ type Report struct {
 	Explained        int64             `json:"explained"`
 
 	// Repaired counts the open findings that this run has seen put right, and RepairSeconds sums their ages. Expired counts the open
-	// findings of KindExtraInTopic whose record is gone.
+	// findings of "extra_in_topic" whose record is gone.
 	Repaired      int64   `json:"repaired"`
 	RepairSeconds float64 `json:"repair_seconds"`
 	Expired       int64   `json:"expired"`

@@ -18,7 +18,7 @@ import (
 // An incremental run asks for the operations since about the previous run, so CommittedAt must be taken during the transaction. It
 // reads the whole source while that has duplicates, and when the rolling slice finds an operation that is no longer settled.
 //
-// A run reports duplicates as KindDuplicateOperation. If it is interrupted between two operations with different ids and the same
+// A run reports duplicates as "duplicate_operation". If it is interrupted between two operations with different ids and the same
 // version, only the next run reports them.
 type Source interface {
 	// Name is unique, and stays the same from run to run.

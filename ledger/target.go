@@ -91,7 +91,7 @@ func (r *run) compareAll(ctx context.Context, target Target) error {
 // compareScope compares the aggregates that have events in the run's scope. One that is behind has a flagged event. Those that were
 // ahead have none, so they join the first page.
 func (r *run) compareScope(ctx context.Context, target Target) error {
-	ahead, err := findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.plan.Base.RunID, KindProjectionAhead, "", false, 0, math.MaxInt32)
+	ahead, err := findings(ctx, r.db, r.query(reconciliation.FindingsSQL), r.plan.Base.RunID, reconciliation.KindProjectionAhead, "", false, 0, math.MaxInt32)
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (r *run) compareTarget(ctx context.Context, target Target, ids []string) (p
 		}
 		switch {
 		case a.Done != nil && version < *a.Done:
-			f.Kind, f.AggregateVersion, f.EventID, f.Shard, f.Position = KindProjectionBehind, *a.Done, a.EventID, a.Shard, a.Position
+			f.Kind, f.AggregateVersion, f.EventID, f.Shard, f.Position = reconciliation.KindProjectionBehind, *a.Done, a.EventID, a.Shard, a.Position
 			f.Detail = fmt.Sprintf("%s is at version %d, %s has done %d", target.Name(), version, target.Consumer(), *a.Done)
 			if !there {
 				f.Detail = fmt.Sprintf("%s has no row, %s has done version %d", target.Name(), target.Consumer(), *a.Done)
@@ -156,7 +156,7 @@ func (r *run) compareTarget(ctx context.Context, target Target, ids []string) (p
 			if now.DoneNow == nil || version <= *now.DoneNow {
 				continue
 			}
-			f.Kind, f.AggregateVersion = KindProjectionAhead, version
+			f.Kind, f.AggregateVersion = reconciliation.KindProjectionAhead, version
 			f.Detail = fmt.Sprintf("%s is at version %d, %s has done no more than %d", target.Name(), version, target.Consumer(), *now.DoneNow)
 		default:
 			continue
@@ -169,11 +169,13 @@ func (r *run) compareTarget(ctx context.Context, target Target, ids []string) (p
 // clearTarget asks the projection about the findings that the comparison has not made again. Their events or inbox rows may be deleted,
 // so only the projection can show that they are put right.
 func (r *run) clearTarget(ctx context.Context, target Target) error {
-	unfound, err := r.unfound(ctx, r.db, KindProjectionBehind, KindProjectionAhead)
+	unfound, err := r.unfound(ctx, r.db, reconciliation.KindProjectionBehind, reconciliation.KindProjectionAhead)
 	if err != nil {
 		return err
 	}
-	unfound = slices.DeleteFunc(unfound, func(f Finding) bool { return f.State != FindingOpen || f.Subject != target.Name()+"/"+f.AggregateID })
+	unfound = slices.DeleteFunc(unfound, func(f Finding) bool {
+		return f.State != reconciliation.FindingOpen || f.Subject != target.Name()+"/"+f.AggregateID
+	})
 	for some := range slices.Chunk(unfound, r.config.PageSize) {
 		if err := r.lease.Keep(ctx); err != nil {
 			return err
@@ -192,7 +194,7 @@ func (r *run) clearTarget(ctx context.Context, target Target) error {
 		}
 		cleared := slices.DeleteFunc(some, func(f Finding) bool {
 			version, handled := has[f.AggregateID], done[f.AggregateID].DoneNow
-			if f.Kind == KindProjectionBehind {
+			if f.Kind == reconciliation.KindProjectionBehind {
 				return version < f.AggregateVersion
 			}
 			return version >= f.AggregateVersion && (handled == nil || version > *handled)

@@ -1,7 +1,6 @@
 package admintype
 
 import (
-	"encoding/json"
 	"errors"
 	"time"
 
@@ -10,7 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// EventDetail is everything that the outbox knows about one event.
+// EventDetail is one event of the outbox. Its trace says where it was sent, and what operators did with it.
 type EventDetail struct {
 	EventID          string            `json:"event_id"`
 	State            string            `json:"state"` // pending, claimed, sent, or Parked.State
@@ -27,8 +26,6 @@ type EventDetail struct {
 	MetadataError    string            `json:"metadata_error,omitempty"` // why the metadata can not be read
 	DeliverAt        *time.Time        `json:"deliver_at"`
 	CreatedAt        time.Time         `json:"created_at"`
-	Shard            int16             `json:"shard"`
-	Position         int64             `json:"position"`
 
 	// PayloadBytes is nil for a tombstone.
 	PayloadBytes *int64 `json:"payload_bytes"`
@@ -40,34 +37,7 @@ type EventDetail struct {
 	// Held says why the event's topic is held in its shard: paused, unavailable or stalled. It is empty if the topic is not held.
 	Held string `json:"held,omitempty"`
 
-	Receipt *StoredReceipt `json:"receipt"` // nil = not sent
-	Parked  *ParkedEvent   `json:"parked"`  // nil = not parked
-
-	// Ahead and Behind count the parked events of the same key before and after this event. Both are 0 unless Parked.Blocks is
-	// true.
-	Ahead  int64 `json:"ahead"`
-	Behind int64 `json:"behind"`
-
-	Audit []AuditEntry `json:"audit"`
-}
-
-// StoredReceipt says where and when an event was sent.
-type StoredReceipt struct {
-	Topic        string    `json:"topic"`
-	Partition    *int32    `json:"partition"` // nil = the publisher did not tell
-	Offset       *int64    `json:"offset"`
-	Attempts     int       `json:"attempts"`
-	ClaimVersion int64     `json:"claim_version"`
-	SentAt       time.Time `json:"sent_at"`
-}
-
-// AuditEntry records one action of an operator.
-type AuditEntry struct {
-	At     time.Time       `json:"at"`
-	Actor  string          `json:"actor"`
-	Action string          `json:"action"`
-	Reason string          `json:"reason"`
-	Detail json.RawMessage `json:"detail"`
+	Parked *ParkedEvent `json:"parked"` // nil = not parked
 }
 
 // Totals has the number of events in each state.

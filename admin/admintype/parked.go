@@ -65,26 +65,6 @@ type ParkedEvent struct {
 	Tenant    string `json:"tenant,omitempty"`
 }
 
-// Obstacle says what a blocked event waits for, and what to do about it.
-func (p *ParkedEvent) Obstacle() string {
-	switch {
-	case p.WaitsFor != "":
-		return fmt.Sprintf("it waits for event %s of its key, which is %s: retry, skip or discard that one", p.WaitsFor, p.WaitsForState)
-	case p.Paused:
-		return fmt.Sprintf("its aggregate %s/%s is paused: resume that", p.AggregateType, p.AggregateID)
-	default:
-		return "nothing is before it any more: its relay is about to release it"
-	}
-}
-
-// Destination is the topic an event is sent to.
-func (p *ParkedEvent) Destination() string {
-	if p.TopicOverride != "" {
-		return p.TopicOverride
-	}
-	return p.Topic
-}
-
 // ParkedFilter selects parked events. An empty field matches every event.
 type ParkedFilter struct {
 	State      string // scheduled, retrying, blocked, quarantined or discarded

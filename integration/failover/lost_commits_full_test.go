@@ -18,6 +18,7 @@ import (
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/findings"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -161,6 +162,6 @@ func TestTheStepsAfterAPointInTimeRecovery(t *testing.T) {
 	require.Equal(testkit.Promise(t), []string{"paid", "paid"}, r.seen())
 	open := reconcile(t, db)
 	require.Len(t, open, 1)
-	require.Equal(t, ledger.KindExtraInTopic, open[0].Kind)
+	require.Equal(t, reconciliation.KindExtraInTopic, open[0].Kind)
 	require.Empty(t, reconcile(t, db, open...))
 }

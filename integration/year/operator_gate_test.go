@@ -18,6 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/findings"
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/status/topicinfo"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/ledger"
@@ -185,7 +186,7 @@ func (w *world) reconcile(incremental bool) (open []finding) {
 
 func openFindings(report ledger.Report) (open []finding) {
 	for _, f := range report.Anomalies {
-		if f.State == ledger.FindingOpen {
+		if f.State == reconciliation.FindingOpen {
 			open = append(open, finding{f.Kind, f.Subject, f.EventID, f.Consumer, f.Topic})
 		}
 	}

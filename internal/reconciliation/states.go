@@ -44,8 +44,30 @@ const (
 	ResendFailed  = "failed"  // the broker will not take it: that ended the repair
 )
 
-// The states of findings, besides ledger.FindingOpen.
+// The states of findings.
 const (
+	FindingOpen      = "open"      // a person must act
 	FindingExplained = "explained" // a person gave the reason with "millrace reconcile explain"
 	FindingPart      = "part"      // another finding describes the same fault
+)
+
+// The kinds of findings. If several findings describe one fault, the first in this list stays open and the others get the
+// state "part".
+const (
+	KindNoIntent           = "no_intent"            // an operation without event
+	KindPayloadMismatch    = "payload_mismatch"     // a record with the id of an event and another payload
+	KindMissingInTopic     = "missing_in_topic"     // acknowledged, and not in the topic
+	KindReceiptWithoutRow  = "receipt_without_row"  // a receipt of an event that is not in the outbox
+	KindSecondID           = "second_id"            // a record of an unknown id for an event that the outbox has under another
+	KindExtraInTopic       = "extra_in_topic"       // a record that no event of the outbox accounts for
+	KindEffectWithoutEvent = "effect_without_event" // an inbox row of an event that is not in the outbox
+	KindProjectionBehind   = "projection_behind"    // a target below what its consumer has done
+	KindProjectionAhead    = "projection_ahead"     // a target above what its consumer has done
+	KindVersionGap         = "version_gap"          // a version missing between others of its aggregate
+	KindBehindLog          = "behind_log"           // records that a topic deleted before a consumer had read them: admin.Client.Refill
+	KindDuplicateOperation = "duplicate_operation"  // a Source lists an id twice, or more operations for a version than it has events
+	KindSkipped            = "skipped"              // records below a group's offset that have no inbox row: reset the group, or admin.Client.Refill
+	KindUncertainRestore   = "uncertain_restore"    // records whose effects a restore may have lost, and that the consumer could not safely read again
+	KindPeerUnreachable    = "peer_unreachable"     // the run could not ask a Peer or about a Reader; it cannot be explained
+	KindNotReceived        = "not_received"         // without Kafka: a sent event that a consumer should have by now, and lacks: admin.Client.Refill
 )

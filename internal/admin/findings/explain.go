@@ -12,7 +12,6 @@ import (
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/reconciliation"
-	"github.com/millrace-go/millrace/ledger"
 )
 
 //go:embed sql/explain.sql
@@ -105,7 +104,7 @@ func (s Store) explain(ctx context.Context, request ExplainRequest, subject *str
 }
 
 func (s Store) storeExplanations(ctx context.Context, request ExplainRequest, subject *string) (n int64, err error) {
-	if request.Kind == ledger.KindPeerUnreachable {
+	if request.Kind == reconciliation.KindPeerUnreachable {
 		return 0, errors.New("a run without the peer's answer cannot balance: make the peer reachable, or retire it")
 	}
 	err = postgres.Tx{}.Run(ctx, s.db, func(tx *sql.Tx) error {

@@ -33,8 +33,8 @@ func (f *Filter) setDefaults() {
 func (f Filter) validate() error {
 	f.setDefaults()
 	var errs []error
-	if f.State != "" && f.State != ledger.FindingOpen && f.State != reconciliation.FindingExplained && f.State != reconciliation.FindingPart {
-		errs = append(errs, fmt.Errorf("State %q is none of %s, %s and %s", f.State, ledger.FindingOpen, reconciliation.FindingExplained, reconciliation.FindingPart))
+	if f.State != "" && f.State != reconciliation.FindingOpen && f.State != reconciliation.FindingExplained && f.State != reconciliation.FindingPart {
+		errs = append(errs, fmt.Errorf("State %q is none of %s, %s and %s", f.State, reconciliation.FindingOpen, reconciliation.FindingExplained, reconciliation.FindingPart))
 	}
 	if f.After < 0 {
 		errs = append(errs, errors.New("After is negative"))

@@ -102,11 +102,7 @@ func (r *History) waitsInOutbox(ctx context.Context, db *sql.DB, schema string) 
 	if e == nil || e.State == "discarded" || e.Receipt != nil {
 		return nil, nil
 	}
-	operator, err := outboxstore.NewOperator(db, outboxstore.OperatorConfig{Schema: schema})
-	if err != nil {
-		return nil, err
-	}
-	pauses, err := operator.Paused(ctx)
+	pauses, err := outboxstore.NewReader(db, schema).Paused(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/stored"
@@ -24,6 +25,40 @@ var (
 	//go:embed sql/operator_event.sql
 	operatorEventSQL string
 )
+
+// EventDetail is everything that the outbox knows about one event.
+type EventDetail struct {
+	admintype.EventDetail
+
+	Shard    int16          `json:"shard"`
+	Position int64          `json:"position"`
+	Receipt  *StoredReceipt `json:"receipt"` // nil = not sent
+
+	// Ahead and Behind count the parked events of the same key before and after this event. Both are 0 unless Parked.Blocks is true.
+	Ahead  int64 `json:"ahead"`
+	Behind int64 `json:"behind"`
+
+	Audit []AuditEntry `json:"audit"`
+}
+
+// StoredReceipt says where and when an event was sent.
+type StoredReceipt struct {
+	Topic        string    `json:"topic"`
+	Partition    *int32    `json:"partition"` // nil = the publisher did not tell
+	Offset       *int64    `json:"offset"`
+	Attempts     int       `json:"attempts"`
+	ClaimVersion int64     `json:"claim_version"`
+	SentAt       time.Time `json:"sent_at"`
+}
+
+// AuditEntry records one action of an operator.
+type AuditEntry struct {
+	At     time.Time       `json:"at"`
+	Actor  string          `json:"actor"`
+	Action string          `json:"action"`
+	Reason string          `json:"reason"`
+	Detail json.RawMessage `json:"detail"`
+}
 
 // Show returns the details of one event in any state, or ErrNotFound. It reads the payload only if payload is true.
 func (r Reader) Show(ctx context.Context, eventID string, payload bool) (EventDetail, error) {
@@ -40,7 +75,7 @@ func (r Reader) show(ctx context.Context, eventID string, payload bool) (EventDe
 	}
 	ids := []string{eventID}
 	// Read the parked row first, so that an event sent between the two reads is shown as sent.
-	parked, err := r.Parked(ctx, r.db, ids, Filter{Limit: 1})
+	parked, err := r.Parked(ctx, r.db, ids, admintype.ParkedFilter{Limit: 1})
 	if err != nil {
 		return EventDetail{}, err
 	}
@@ -86,29 +121,18 @@ type Event struct {
 
 func scanStoredEvent(scan postgres.Scan) (e Event, err error) {
 	var (
-		metadata         sql.NullString
-		sentAt           *time.Time
-		topic            sql.NullString
-		receipt          StoredReceipt
-		attempts         sql.NullInt64
-		version          sql.NullInt64
-		partition, place sql.NullInt64
+		metadata, topic   sql.NullString
+		sentAt            *time.Time
+		receipt           StoredReceipt
+		attempts, version sql.NullInt64
 	)
 	err = scan(&e.EventID, &e.Shard, &e.position, &e.Topic, &e.Kind, &e.AggregateType, &e.AggregateID,
 		&e.AggregateVersion, &e.EventType, &e.EventVersion, &e.Tenant, &e.PartitionKey,
 		&metadata, &e.bytes, &e.Payload, &e.deliverAt, &e.CreatedAt,
-		&sentAt, &topic, &partition, &place, &attempts, &version, &e.Live, &e.held)
+		&sentAt, &topic, &receipt.Partition, &receipt.Offset, &attempts, &version, &e.Live, &e.held)
 	e.Event.Metadata = []byte(metadata.String)
 	if sentAt != nil {
-		receipt.SentAt, receipt.Topic, receipt.Attempts, receipt.ClaimVersion = sentAt.UTC(), topic.String, int(attempts.Int64), version.Int64
-		receipt.Topic = cmp.Or(receipt.Topic, e.Topic)
-		if partition.Valid {
-			p := int32(partition.Int64)
-			receipt.Partition = &p
-		}
-		if place.Valid {
-			receipt.Offset = &place.Int64
-		}
+		receipt.SentAt, receipt.Topic, receipt.Attempts, receipt.ClaimVersion = sentAt.UTC(), cmp.Or(topic.String, e.Topic), int(attempts.Int64), version.Int64
 		e.Receipt = &receipt
 	}
 	return e, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -19,10 +20,10 @@ import (
 var operatorParkedSQL string
 
 // List returns a page of parked events in the order in which they were parked.
-func (r Reader) List(ctx context.Context, filter Filter) ([]ParkedEvent, error) {
+func (r Reader) List(ctx context.Context, filter admintype.ParkedFilter) ([]admintype.ParkedEvent, error) {
 	filter.Limit = cmp.Or(filter.Limit, 100)
 	err := filter.Validate()
-	var page []ParkedEvent
+	var page []admintype.ParkedEvent
 	if err == nil {
 		page, err = r.Parked(ctx, r.db, nil, filter)
 	}
@@ -33,15 +34,15 @@ func (r Reader) List(ctx context.Context, filter Filter) ([]ParkedEvent, error) 
 }
 
 // Parked reads the parked events that match the filter. If ids is not nil, it reads only those events.
-func (r Reader) Parked(ctx context.Context, db postgres.Querier, ids []string, f Filter) ([]ParkedEvent, error) {
+func (r Reader) Parked(ctx context.Context, db postgres.Querier, ids []string, f admintype.ParkedFilter) ([]admintype.ParkedEvent, error) {
 	return outboxdb.Rows(ctx, db, r.sql(operatorParkedSQL), scanParkedEvent, pq.Array(ids), f.State, f.Topic, f.AggregateType,
 		f.AggregateID, f.Owner, f.ErrorClass, f.OlderThan.Milliseconds(), f.After, f.Limit, f.Tenant, f.Key, f.EventType)
 }
 
 // scanParkedEvent reads a row of operator_parked.sql.
-func scanParkedEvent(scan postgres.Scan) (ParkedEvent, error) {
+func scanParkedEvent(scan postgres.Scan) (admintype.ParkedEvent, error) {
 	var (
-		p        ParkedEvent
+		p        admintype.ParkedEvent
 		metadata sql.NullString
 	)
 	err := scan(&p.EventID, &p.Topic, &p.PartitionKey, &p.AggregateType, &p.AggregateID, &p.Shard, &p.Position,
@@ -63,12 +64,3 @@ func inUTC(t *time.Time) *time.Time {
 	}
 	return new(t.UTC())
 }
-
-// The states of a parked event, as outbox_parked stores them.
-const (
-	stateScheduled   = "scheduled"
-	stateRetrying    = "retrying"
-	stateBlocked     = "blocked"
-	stateQuarantined = "quarantined"
-	stateDiscarded   = "discarded"
-)

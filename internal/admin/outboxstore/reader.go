@@ -1,13 +1,12 @@
-// Package outboxstore is the outbox as an operator sees it. Reader shows events, relays and shards, and Operator counts and changes events.
+// Package outboxstore reads the outbox as an operator sees it: its events, pauses, relays and shards. Package admin changes them.
 package outboxstore
 
 import (
 	"cmp"
-	"context"
 	"database/sql"
+	"fmt"
 
-	"github.com/millrace-go/millrace/admin/admintype"
-	"github.com/millrace-go/millrace/internal/database/outboxdb"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -24,25 +23,17 @@ func NewReader(db *sql.DB, schema string) Reader {
 
 func (r Reader) sql(statement string) string { return postgres.Statement(statement, r.schema) }
 
-// readCommitted runs fn once at read committed.
-func readCommitted(ctx context.Context, db *sql.DB, fn func(ctx context.Context, tx *sql.Tx) error) error {
-	return outboxdb.RunAndCommit(ctx, db, sql.LevelReadCommitted, false, fn)
-}
+// Why a change of package admin leaves an event or a pause as it is.
+var (
+	// ErrNotParked means that the event was sent, or that no relay has had a reason to park it.
+	ErrNotParked = kind.Conflict.New("not parked")
+	// ErrDiscardRequested means that the request stays stored. The relay that owns the event's shard will carry it out, unless it sends
+	// the event first.
+	ErrDiscardRequested = fmt.Errorf("%w: the discard is requested, but no relay has carried it out yet", ErrNotParked)
+	// ErrWrongState comes with a text that says what you can do instead.
+	ErrWrongState = kind.Conflict.New("not possible in this state")
 
-// Package admin passes these on to its callers.
-type (
-	ParkedEvent   = admintype.ParkedEvent
-	EventDetail   = admintype.EventDetail
-	StoredReceipt = admintype.StoredReceipt
-	AuditEntry    = admintype.AuditEntry
-	Edit          = admintype.Edit
-	Difference    = admintype.Difference
-	Totals        = admintype.Totals
-	HeldTopic     = admintype.HeldTopic
-	Pause         = admintype.Pause
-	Filter        = admintype.ParkedFilter
-	Change        = admintype.OutboxChange
+	ErrPaused    = kind.Conflict.New("paused already")
+	ErrNotPaused = kind.NotFound.New("not paused")
+	ErrConfirmed = kind.Conflict.New("confirmed already, or never sent to")
 )
-
-// MaxParked is the largest number of parked events that one call lists or changes.
-const MaxParked = admintype.MaxParked

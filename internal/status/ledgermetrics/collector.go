@@ -4,6 +4,7 @@ package ledgermetrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/status/scrape"
 	"github.com/millrace-go/millrace/ledger"
 )
@@ -75,7 +76,7 @@ func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	}
 	kinds := map[string]int{}
 	for _, f := range s.Last.Anomalies {
-		if f.State == ledger.FindingOpen {
+		if f.State == reconciliation.FindingOpen {
 			kinds[f.Kind]++
 		}
 	}

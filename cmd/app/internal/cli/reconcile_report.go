@@ -142,18 +142,18 @@ func (r reconcileTable) advise(t table.Writer) {
 	// The loop runs backward, so the map keeps the first open finding of each kind.
 	first := map[string]ledger.Finding{}
 	for _, f := range slices.Backward(r.Anomalies) {
-		if f.State != reconciliation.FindingExplained && f.Kind != ledger.KindPeerUnreachable {
+		if f.State != reconciliation.FindingExplained && f.Kind != reconciliation.KindPeerUnreachable {
 			first[f.Kind] = f
 		}
 	}
-	if f, found := first[ledger.KindMissingInTopic]; found && r.Broker == "" {
+	if f, found := first[reconciliation.KindMissingInTopic]; found && r.Broker == "" {
 		t.SetCaption("Send events that are %s with: millrace reconcile repair --dry-run", f.Kind)
 	}
-	if f, found := first[ledger.KindBehindLog]; found {
+	if f, found := first[reconciliation.KindBehindLog]; found {
 		t.SetCaption("Deliver events that are %s with: millrace reconcile refill --consumer %s --topic %s --dry-run",
 			f.Kind, f.Consumer, f.Topic)
 	}
-	if f, found := first[ledger.KindNotReceived]; found {
+	if f, found := first[reconciliation.KindNotReceived]; found {
 		t.SetCaption("Deliver events that are %s with: millrace reconcile refill --not-received --consumer %s --topic %s --dry-run",
 			f.Kind, f.Consumer, f.Topic)
 	}
@@ -243,7 +243,7 @@ func (r reconcileTable) show(t table.Writer) {
 		t.AppendRow(table.Row{"findings repaired", r.Repaired, "since the previous run"})
 	}
 	if r.Expired > 0 {
-		t.AppendRow(table.Row{"findings expired", r.Expired, ledger.KindExtraInTopic + " whose record is gone"})
+		t.AppendRow(table.Row{"findings expired", r.Expired, reconciliation.KindExtraInTopic + " whose record is gone"})
 	}
 	r.advise(t)
 	t.AppendSeparator()

@@ -22,18 +22,18 @@ func shownReport(t *testing.T, findings ...ledger.Finding) string {
 
 func TestAReportAdvisesOnlyTheRemedyOfItsFindings(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []string{ledger.KindBehindLog, ledger.KindMissingInTopic} {
+	for _, kind := range []string{reconciliation.KindBehindLog, reconciliation.KindMissingInTopic} {
 		out := shownReport(t, ledger.Finding{Kind: kind, Consumer: "billing", Topic: "orders"})
-		require.Equal(t, kind == ledger.KindBehindLog, strings.Contains(out, "reconcile refill --consumer billing --topic orders"), out)
-		require.Equal(t, kind == ledger.KindMissingInTopic, strings.Contains(out, "reconcile repair"), out)
+		require.Equal(t, kind == reconciliation.KindBehindLog, strings.Contains(out, "reconcile refill --consumer billing --topic orders"), out)
+		require.Equal(t, kind == reconciliation.KindMissingInTopic, strings.Contains(out, "reconcile repair"), out)
 	}
 }
 
 func TestAReportAdvisesNothingForAnExplainedFinding(t *testing.T) {
 	t.Parallel()
-	explained := ledger.Finding{Kind: ledger.KindBehindLog, State: reconciliation.FindingExplained, Consumer: "audit", Topic: "orders"}
-	open := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "billing", Topic: "orders"}
-	later := ledger.Finding{Kind: ledger.KindBehindLog, State: ledger.FindingOpen, Consumer: "shipping", Topic: "orders"}
+	explained := ledger.Finding{Kind: reconciliation.KindBehindLog, State: reconciliation.FindingExplained, Consumer: "audit", Topic: "orders"}
+	open := ledger.Finding{Kind: reconciliation.KindBehindLog, State: reconciliation.FindingOpen, Consumer: "billing", Topic: "orders"}
+	later := ledger.Finding{Kind: reconciliation.KindBehindLog, State: reconciliation.FindingOpen, Consumer: "shipping", Topic: "orders"}
 
 	require.NotContains(t, shownReport(t, explained), "millrace reconcile")
 

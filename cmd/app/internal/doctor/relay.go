@@ -143,7 +143,7 @@ var held = subject{
 	names: []string{"outbox.held", "outbox.paused"},
 	needs: postgresService,
 	look: func(ctx context.Context, e *examination) ([]Check, error) {
-		topics, err := e.operator.Held(ctx)
+		topics, err := e.reader.Held(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -158,7 +158,7 @@ var held = subject{
 		if len(names) > 0 {
 			found[0] = failed("outbox.held", "no events are sent to %s", strings.Join(names[:min(len(names), maxHolders)], "; and to "))
 		}
-		pauses, err := e.operator.Paused(ctx)
+		pauses, err := e.reader.Paused(ctx)
 		if err != nil {
 			return found, err
 		}
