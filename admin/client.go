@@ -40,14 +40,14 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Client, er
 	if logger == nil {
 		logger = watermill.NopLogger{}
 	}
-	c := &Client{db: db, config: config, logger: logger}
-	if c.store, err = inboxstore.NewStore(db, inboxstore.Config{Schema: config.Schema}); err != nil {
+	store, err := inboxstore.NewStore(db, inboxstore.Config{
+		Schema: config.Schema, DedupWindow: config.DedupWindow, MaxReplays: config.MaxReplays, MaxRecordBytes: config.MaxRecordBytes,
+	})
+	if err != nil {
 		return nil, fmt.Errorf("admin: %w", err)
 	}
-	if c.replayer, err = c.newReplayer(); err != nil {
-		return nil, fmt.Errorf("admin: %w", err)
-	}
-	return c, nil
+	replayer := store.Replayer(inboxstore.ReplayerConfig{MaxInFlight: config.MaxInFlight})
+	return &Client{db: db, config: config, logger: logger, store: store, replayer: replayer}, nil
 }
 
 // Config configures a Client. The zero value suits a service with default settings.

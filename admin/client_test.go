@@ -62,7 +62,7 @@ func TestEventsAreFoundAndErrorsSayTheirKind(t *testing.T) {
 
 	kindOf := func(_ any, err error) admin.Kind { return admin.KindOf(err) }
 	alone := func(ref inbox.Ref) admin.Change[admin.ReplayReport] {
-		return client.Replay(admin.ReplayRequest{Events: []inbox.Ref{ref}, WithoutJob: true})
+		return client.Replay(admintype.ReplayRequest{Events: []inbox.Ref{ref}, WithoutJob: true})
 	}
 	require.Equal(t, admin.NotFound, kindOf(client.Trace(ctx, "c")))
 	require.Equal(t, admin.NotFound, kindOf(client.Written(ctx, "c")))

@@ -60,7 +60,7 @@ func ExampleClient_Replay() {
 	bankIsBack.Store(true)
 	ctx := context.Background()
 
-	replay := client.Replay(admin.ReplayRequest{Filter: admintype.Filter{Error: "HTTP 503"}})
+	replay := client.Replay(admintype.ReplayRequest{Filter: admintype.Filter{Error: "HTTP 503"}})
 	preview, err := replay.Preview(ctx)
 	check(err)
 	for _, warning := range preview.Warnings {
@@ -86,7 +86,7 @@ func ExampleClient_Correct() {
 	defer end()
 	ctx, original := context.Background(), inbox.Ref{Consumer: "billing", EventID: "order-1"}
 
-	correct := client.Correct(admin.Correction{Event: original, Payload: []byte(`{"amount":12}`), NewID: "order-1-corrected"})
+	correct := client.Correct(admintype.Correction{Ref: original, Payload: []byte(`{"amount":12}`), NewID: "order-1-corrected"})
 	preview, err := correct.Preview(ctx)
 	check(err)
 	for _, d := range preview.Report.Diff.Differences {

@@ -2,6 +2,8 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
@@ -13,12 +15,15 @@ import (
 // Retry makes a consumer's parked events due, so that it tries them now. A filter selects only parked events, so its State must not
 // be dead or blocked. Blocked events follow the parked event of their key. For dead letters, use Replay.
 //
-// The try is an ordinary round. It keeps the idempotency key, and waits for a pause, a rate limit or a circuit breaker.
+// The try is an ordinary round. It keeps the idempotency key, counts towards the limits of middleware.Park, and waits for a pause, a
+// rate limit or a circuit breaker.
 func (c *Client) Retry(events admintype.Selection) Change[[]admintype.InboxChange] {
-	if state := events.Filter.State; state == "" || state == admintype.StateWaiting {
-		events.Filter.State = inbox.StateParked
-	}
+	state := events.Filter.State
+	events.Filter.State = inbox.StateParked
 	change := c.inInbox(events, c.store.Retry)
+	if state != "" && state != inbox.StateParked && state != inbox.StateWaiting {
+		change.invalid = errors.Join(change.invalid, fmt.Errorf("State %q must be empty, parked or waiting", state))
+	}
 	countErrors := change.explain
 	change.explain = func(ctx context.Context, p *Preview[[]admintype.InboxChange]) error {
 		p.Warnings = inspection.RetryWarnings(ctx, c.db, c.config.Schema, p.Report)
@@ -28,7 +33,7 @@ func (c *Client) Retry(events admintype.Selection) Change[[]admintype.InboxChang
 }
 
 // Discard closes a consumer's dead, parked or blocked events, so that they never take effect. You cannot undo this. Their rows stay,
-// so a later delivery is a duplicate. Events that they blocked continue. To give up a whole key, select admintype.StateWaiting.
+// so a later delivery is a duplicate. Events that they blocked continue. To give up a whole key, select inbox.StateWaiting.
 //
 // Apply waits up to 10 s while one of the events is in a call of handlers.Call. It uses one transaction, except with Any and
 // StateWaiting: the blocked events are then discarded first, and stay discarded after an error.
@@ -49,7 +54,7 @@ func (c *Client) inInbox(
 	change := listed[admintype.InboxChange]{
 		name: func(e admintype.InboxChange) (inbox.Ref, error) { return e.Ref, e.Err },
 		do: func(ctx context.Context, only []inbox.Ref, by inbox.By, dryRun bool) ([]admintype.InboxChange, error) {
-			op := inboxstore.Operation{Selection: events, Expect: exactly(only), DryRun: dryRun}
+			op := inboxstore.Operation{Selection: events, AllOrNone: only != nil, DryRun: dryRun}
 			if only != nil {
 				op.Selection = admintype.Selection{Events: only}
 			}
@@ -67,8 +72,9 @@ func (c *Client) inInbox(
 // the deliveries that have begun. Parked events and earlier replays wait too. A replay that you begin or continue during the pause
 // does run, so you can try a fix on the dead letters first.
 //
-// The broker's retention continues, so resume before it deletes the waiting events. If the consumer is paused already, the error has
-// the kind Conflict.
+// The consumer needs middleware.Dedup or DeadLetter, as each consumer of a router or a pipeline has. It stays healthy and keeps its
+// subscription. The broker's retention continues, so resume before it deletes the waiting events. If the consumer is paused already,
+// the error has the kind Conflict.
 func (c *Client) PauseConsumer(name string) Change[struct{}] { return pausing(name, c.store.Pause) }
 
 // ResumeConsumer ends a pause. The waiting events are handled in order. Without a pause, the error has the kind NotFound.

@@ -129,14 +129,7 @@ func (c *Client) findJob(ctx context.Context, id string) (Job, error) {
 // Continue a replay with ContinueReplay, and any other job by applying its Change again. The keys of a stopped refill stay blocked
 // for its RefillRequest.Hold, so continue or cancel it before then.
 func (c *Client) StopJob(id string) Change[Job] {
-	return halting(id, "Its keys stay blocked for an hour. Run its command again, or cancel it, before then.",
-		func(ctx context.Context, by inbox.By, dryRun bool) (Job, error) {
-			j, err := c.halt(ctx, id, false, by, dryRun)
-			if err != nil {
-				return j, fmt.Errorf("admin: stop job %s: %w", id, err)
-			}
-			return j, nil
-		})
+	return c.halting(id, "stop", "Its keys stay blocked for an hour. Run its command again, or cancel it, before then.")
 }
 
 // CancelJob is like StopJob, but the job cannot be continued. The dead letters that a replay has not reached stay dead.
@@ -144,24 +137,24 @@ func (c *Client) StopJob(id string) Change[Job] {
 // A refill or rebuild first adds all events of each key that it has begun. It begins every key at its start, so a late cancellation
 // leaves out only the events without a key. If no process drives it, Apply does that work. If ctx ends meanwhile, apply it again.
 func (c *Client) CancelJob(id string) Change[Job] {
-	const ofRefill = "It first adds all events of each key that it has begun, and it begins every key at its start. " +
-		"To keep the events from being handled, pause the consumer."
-	return halting(id, ofRefill, func(ctx context.Context, by inbox.By, dryRun bool) (Job, error) {
-		j, err := c.halt(ctx, id, true, by, dryRun)
-		if err == nil && !dryRun && j.State == "cancelling" && !j.Driven {
+	return c.halting(id, "cancel", "It first adds all events of each key that it has begun, and it begins every key at its start. "+
+		"To keep the events from being handled, pause the consumer.")
+}
+
+func (c *Client) halting(id, verb, warningOfRefill string) Change[Job] {
+	change := ofOne(nil, func(ctx context.Context, by inbox.By, dryRun bool) (Job, error) {
+		cancel := verb == "cancel"
+		j, err := c.halt(ctx, id, cancel, by, dryRun)
+		if err == nil && cancel && !dryRun && j.State == "cancelling" && !j.Driven {
 			if err = c.finishRefill(ctx, j.ID); err == nil {
 				j, err = c.findJob(ctx, j.ID)
 			}
 		}
 		if err != nil {
-			return j, fmt.Errorf("admin: cancel job %s: %w", id, err)
+			return j, fmt.Errorf("admin: %s job %s: %w", verb, id, err)
 		}
 		return j, nil
-	})
-}
-
-func halting(id, warningOfRefill string, do func(context.Context, inbox.By, bool) (Job, error)) Change[Job] {
-	change := ofOne(nil, do, id)
+	}, id)
 	change.explain = func(_ context.Context, p *Preview[Job]) error {
 		if p.Report.Kind == "refill" || p.Report.Kind == "rebuild" {
 			p.Warnings = []string{warningOfRefill}

@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/admin"
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
@@ -21,11 +23,10 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	ctx, db, by := t.Context(), testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), inbox.By{Actor: "ann", Reason: "why"}
 	store, err := inboxstore.NewStore(db, inboxstore.Config{})
 	require.NoError(t, err)
-	replayer, err := inboxstore.NewReplayer(db, inboxstore.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour}, nil)
-	require.NoError(t, err)
+	replayer := store.Replayer(inboxstore.ReplayerConfig{MaxInFlight: 2, PollInterval: 5 * time.Millisecond, Lease: time.Hour})
 	control, err := admin.New(db, admin.Config{}, nil)
 	require.NoError(t, err)
-	replay, err := store.BeginReplay(ctx, inboxstore.ReplayRequest{PerSecond: 1e6}, by)
+	replay, err := store.BeginReplay(ctx, admintype.ReplayRequest{PerSecond: 1e6}, confirmation.Any, by)
 	require.NoError(t, err)
 	const dead = "select count(*) from millrace.inbox where state = 'dead'"
 	ended := make(chan error, 1)
@@ -50,20 +51,23 @@ func TestAReplayThatWaitsIsStoppedContinuedAndCancelled(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []any{"ann", 2, 0}, []any{replay.StoppedBy, replay.Done, replay.Released}, "results after the stop count")
 
-	require.NoError(t, store.ResumeReplay(ctx, replay.ID, nil, by))
+	_, err = store.ResumeReplay(ctx, replay.ID, 0, by, false)
+	require.NoError(t, err)
 	require.NoError(t, store.Pause(ctx, "another", by, false))
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxstore.ErrNotStopped, "it does not wait for that pause")
+	_, err = store.ResumeReplay(ctx, replay.ID, 0, by, false)
+	require.ErrorIs(t, err, inboxstore.ErrNotStopped, "it does not wait for that pause")
 	require.NoError(t, store.Pause(ctx, "billing", by, false))
 	driveUntil("select count(*) from millrace.replay_event where result = 'done'", 2)
 	j, err = control.CancelJob(replay.ID).Apply(ctx, admin.Any, by)
 	require.NoError(t, err)
 	require.NoError(t, testkit.Receive(t, ended))
 	require.Equal(t, 3, testkit.Scan[int](t, owner, dead), "a later pause holds the replay")
-	require.ErrorIs(t, store.ResumeReplay(ctx, replay.ID, nil, by), inboxstore.ErrNotStopped)
+	_, err = store.ResumeReplay(ctx, replay.ID, 0, by, false)
+	require.ErrorIs(t, err, inboxstore.ErrNotStopped)
 	_, err = control.CancelJob(replay.ID).Apply(ctx, admin.Any, by)
 	require.Equal(t, admin.Conflict, admin.KindOf(err))
 
-	next, err := store.BeginReplay(ctx, inboxstore.ReplayRequest{}, by)
+	next, err := store.BeginReplay(ctx, admintype.ReplayRequest{}, confirmation.Any, by)
 	require.NoError(t, err)
 	jobs, err := control.Jobs(ctx, 10)
 	require.NoError(t, err)

@@ -18,11 +18,9 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
 const refillCreatedSQL = "select created_at from {{schema}}.ledger_refill where id = $1::uuid"
@@ -33,17 +31,13 @@ var refillClaimSQL string
 // finishRefill finishes the keys that a cancelled refill has begun. It does nothing if the refill is not cancelled, has ended, or has a
 // process that drives it.
 func (c *Client) finishRefill(ctx context.Context, id string) error {
-	parsed, err := uuid.Parse(id)
-	if err != nil {
-		return reconciliation.ErrNotFound
-	}
 	var (
 		request RefillRequest
 		encoded []byte
 		stored  storedRefill
 		done    int64
 	)
-	err = postgres.QueryRow(ctx, c.db, c.query(refillClaimSQL), parsed.String(), c.config.Ledger.Lease.Milliseconds()).
+	err := postgres.QueryRow(ctx, c.db, c.query(refillClaimSQL), id, c.config.Ledger.Lease.Milliseconds()).
 		Scan(&request.Consumer, &request.Topic, &encoded, &done)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil
@@ -61,7 +55,7 @@ func (c *Client) finishRefill(ctx context.Context, id string) error {
 		request.Consumer = strings.TrimPrefix(request.Consumer, stored.Peer+"/")
 	}
 	p, err := c.newRefillPlan(request)
-	p.report.RefillID = parsed.String()
+	p.report.RefillID = id
 	if err != nil {
 		return errors.Join(err, p.end(ctx, done, false))
 	}

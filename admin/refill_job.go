@@ -1,6 +1,6 @@
 package admin
 
-// This file runs a refill as a job, which an operator can list, stop and cancel. operator_refill_run.go adds the events.
+// This file runs a refill as a job, which an operator can list, stop and cancel. refill_run.go adds the events.
 
 import (
 	"context"
@@ -123,7 +123,7 @@ func (r *refillRun) handOver(ctx context.Context) error {
 
 // releaseAll also frees the keys that an interrupted refill has left blocked.
 func (r *refillRun) releaseAll(ctx context.Context) error {
-	return r.store.ReleaseRefilled(ctx, r.request.Consumer, r.request.Topic, nil)
+	return r.store.ReleaseRefilled(ctx, r.request.Consumer, r.request.Topic)
 }
 
 func (p *refillPlan) end(ctx context.Context, done int64, ended bool) error {

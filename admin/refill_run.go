@@ -268,7 +268,11 @@ func (r *refillRun) put(ctx context.Context, c chunk) error {
 			events, places = append(events, r.delivered(record, e)), append(places, r.order.Place(e))
 		}
 	}
-	added, err := r.add(ctx, events, places, c.complete)
+	q := r.request
+	added, err := r.store.Refill(ctx, inboxstore.Batch{
+		Consumer: q.Consumer, Topic: q.Topic, Events: events, Places: places, Hold: q.Hold, Complete: c.complete,
+		Skipped: q.Skipped, Handled: q.Handled, Since: q.Since, Until: q.Until,
+	})
 	r.report.Refilled += int64(added)
 	if err != nil {
 		return err
@@ -276,17 +280,6 @@ func (r *refillRun) put(ctx context.Context, c chunk) error {
 	r.report.Present += int64(max(lacked-added, 0))
 	r.done.Add(int64(lacked))
 	return r.lease.Keep(ctx)
-}
-
-func (r *refillRun) add(ctx context.Context, events []inbox.Event, places []int64, complete [][]byte) (added int, err error) {
-	q := &r.request
-	switch {
-	case q.Handled:
-		return r.store.RefillHandled(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete, q.Since, q.Until)
-	case q.Skipped:
-		return r.store.RefillSkipped(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete)
-	}
-	return r.store.RefillAll(ctx, q.Consumer, q.Topic, events, places, q.Hold, complete)
 }
 
 // records reads the content of events. It skips those that have left the outbox since the plan.

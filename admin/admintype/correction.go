@@ -1,6 +1,50 @@
 package admintype
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/base/naming"
+)
+
+// NextVersion is the Correction.Version that is one more than the aggregate's last, as outbox.NextVersion counts it. A writer that
+// sets its own versions would use that number again, so give it a free number instead.
+const NextVersion = -1
+
+// Correction is a changed payload for an event that a consumer could not handle.
+type Correction struct {
+	// Ref names the original, which must be dead, parked or blocked.
+	inbox.Ref
+	// Payload replaces the original's. Nil makes a tombstone.
+	Payload []byte
+	// NewID is the event_id of the correction. The default is a fresh UUIDv7.
+	NewID string
+	// Topic receives the correction. The default is the original's topic.
+	Topic string
+	// Version is the correction's aggregate_version, or NextVersion. The default is the original's. Set it if this outbox has the
+	// original, because an outbox refuses a second event with the same version.
+	Version int64
+}
+
+// Validate returns an error that names every invalid field.
+func (c Correction) Validate() error {
+	var errs []error
+	if c.NewID != "" {
+		errs = append(errs, naming.ValidateID(c.NewID))
+	}
+	if c.NewID == c.EventID && c.NewID != "" {
+		errs = append(errs, errors.New("NewID is the original's"))
+	}
+	if c.Topic != "" {
+		errs = append(errs, naming.ValidateTopic(c.Topic))
+	}
+	if c.Version < NextVersion {
+		errs = append(errs, fmt.Errorf("Version %d must be positive, or NextVersion", c.Version))
+	}
+	return errors.Join(errs...)
+}
 
 // Corrected is what a correction did, or would do.
 type Corrected struct {

@@ -21,7 +21,7 @@ const maxErrorFilter = 16 << 10
 
 // Filter picks the events that a consumer has not finished. An empty field matches everything.
 type Filter struct {
-	// State is inbox.StateDead, the default, inbox.StateParked, inbox.StateBlocked or StateWaiting.
+	// State is inbox.StateDead, the default, inbox.StateParked, inbox.StateBlocked or inbox.StateWaiting.
 	State      string
 	Consumer   string
 	Topic      string
@@ -52,7 +52,7 @@ type Filter struct {
 // Validate returns an error that names every invalid field.
 func (f Filter) Validate() error {
 	var errs []error
-	if !slices.Contains([]string{"", inbox.StateDead, inbox.StateParked, inbox.StateBlocked, StateWaiting}, f.State) {
+	if !slices.Contains([]string{"", inbox.StateDead, inbox.StateParked, inbox.StateBlocked, inbox.StateWaiting}, f.State) {
 		errs = append(errs, fmt.Errorf("State %q is none of dead, parked, blocked and waiting", f.State))
 	}
 	if f.Limit < 0 || f.Limit > MaxPage {
@@ -71,9 +71,6 @@ func (f Filter) Validate() error {
 	}))
 	return errors.Join(errs...)
 }
-
-// StateWaiting is a value of Filter.State that selects both parked and blocked events. No row has this state.
-const StateWaiting = "waiting"
 
 // Cursor is a place in a listing.
 type Cursor = struct {

@@ -2,10 +2,56 @@ package admintype
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/database/postgres"
+	engine "github.com/millrace-go/millrace/internal/inbox"
 )
+
+// ReplayRequest selects the dead letters of a replay, and sets its limits.
+type ReplayRequest struct {
+	Selection
+
+	// Override is your reason to replay events that can take effect twice, or fail again. Without it, a replay skips an event that is
+	// older than the client's DedupWindow, has reached its MaxReplays, repeats an id with another payload, or corrects a poison message.
+	Override string
+	// PerSecond limits the events released each second. The default is 50, the maximum 1000000.
+	PerSecond float64
+	// MaxErrorRatio stops the replay when more than this share of at least MinResults events has failed again. The defaults are 0.5
+	// and 100. A ratio of 1 never stops.
+	MaxErrorRatio float64
+	MinResults    int
+	// WithoutJob releases the one named event at once. No process has to drive it, and none records its result.
+	WithoutJob bool
+	// MaxChecked is the largest replay whose preview looks for newer versions, which takes a second for 100,000 events. The default is
+	// no limit.
+	MaxChecked int64
+}
+
+// Validate returns an error that names every invalid field.
+func (r ReplayRequest) Validate() error {
+	errs := []error{r.Selection.Validate(), engine.NotNegative("MinResults", r.MinResults)}
+	if r.Filter.State != "" && r.Filter.State != inbox.StateDead {
+		errs = append(errs, errors.New("State must be empty or dead: only dead letters are replayed"))
+	}
+	if r.WithoutJob && len(r.Events) != 1 {
+		errs = append(errs, errors.New("WithoutJob needs one event in Events"))
+	}
+	if !postgres.IsText(r.Override) {
+		errs = append(errs, errors.New("Override has a NUL byte or invalid UTF-8"))
+	}
+	// The next two ranges are negated as a whole, so that they refuse NaN too.
+	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) {
+		errs = append(errs, fmt.Errorf("PerSecond %g is not between 0 and 1000000", r.PerSecond))
+	}
+	if !(r.MaxErrorRatio >= 0 && r.MaxErrorRatio <= 1) {
+		errs = append(errs, fmt.Errorf("MaxErrorRatio %g is not between 0 and 1", r.MaxErrorRatio))
+	}
+	return errors.Join(errs...)
+}
 
 // ReplayJob describes a replay and its progress. The selection of events is frozen when the replay begins.
 type ReplayJob struct {
@@ -53,14 +99,4 @@ type ReplayPart struct {
 	State    string `json:"state"`   // "" = unknown
 	Refusal  string `json:"refusal"` // "unknown", "not dead", "quarantined", "too old", "mismatch" or "poisoned"; "" = would be replayed
 	Count    int    `json:"count"`
-}
-
-// OvertakenEvent is a dead letter whose consumer has done a newer version of the same aggregate. Replaying it can overwrite newer data.
-type OvertakenEvent struct {
-	Consumer      string `json:"consumer"`
-	EventID       string `json:"event_id"`
-	AggregateType string `json:"aggregate_type"`
-	AggregateID   string `json:"aggregate_id"`
-	Version       int64  `json:"version"`
-	DoneVersion   int64  `json:"done_version"` // the newest version that took effect
 }

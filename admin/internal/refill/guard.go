@@ -39,14 +39,7 @@ func (i Inbox) History(ctx context.Context) (h History, err error) {
 
 // AtRisk returns the events that could take effect a second time if the consumer received them again.
 func (i Inbox) AtRisk(ctx context.Context, events []Event) (absent []Event, err error) {
-	err = postgres.Each(ctx, i.DB, i.query(absentSQL), []any{i.Consumer, IDs(events)}, func(scan postgres.Scan) error {
-		var n int
-		if err := scan(&n); err != nil {
-			return err
-		}
-		absent = append(absent, events[n-1])
-		return nil
-	})
+	absent, err = i.pick(ctx, absentSQL, events, nil, nil)
 	if err == nil {
 		err = i.guard(ctx, absent)
 	}

@@ -72,18 +72,6 @@ func (i Inbox) handledRecords(ctx context.Context) ([]Row, error) {
 			") p where verdict = '' and kafka_offset is not null order by kafka_partition, kafka_offset"), i.periodArgs()...)
 }
 
-func (i Inbox) handled(ctx context.Context, events []Event) (handled []Event, err error) {
-	err = postgres.Each(ctx, i.DB, i.query(tookEffectSQL), []any{i.Consumer, IDs(events), i.Topic, i.period.since, i.period.until, i.period.ids}, func(scan postgres.Scan) error {
-		var n int
-		if err := scan(&n); err != nil {
-			return err
-		}
-		handled = append(handled, events[n-1])
-		return nil
-	})
-	return handled, err
-}
-
 // Named returns the ids of SelectHandled that have no row, and those whose rows lie outside its period.
 func (i Inbox) Named(ctx context.Context) (unknown, outside pq.StringArray, err error) {
 	err = postgres.QueryRow(ctx, i.DB, i.query(namedSQL), i.periodArgs()...).Scan(&unknown, &outside)

@@ -121,33 +121,44 @@ func (i Inbox) Lacking(ctx context.Context, events []Event) ([]Event, error) {
 	return lacking, err
 }
 
-func (i Inbox) lacking(ctx context.Context, events []Event) (lacking []Event, err error) {
-	if len(events) == 0 {
+func (i Inbox) lacking(ctx context.Context, events []Event) ([]Event, error) {
+	switch {
+	case len(events) == 0:
 		return nil, nil
+	case i.period != nil:
+		return i.pick(ctx, tookEffectSQL, events, nil, nil, i.Topic, i.period.since, i.period.until, i.period.ids)
+	case i.skippedTypes != nil: // the row of a skip proves that no handler has had the event
+		var erased bool
+		return i.pick(ctx, skippedSQL, events, []any{&erased}, func(e *Event) bool {
+			e.Erased = e.Erased || erased // its record still has the content
+			return true
+		}, i.skippedTypes)
 	}
-	if i.period != nil {
-		return i.handled(ctx, events)
-	}
-	if i.skippedTypes != nil { // the row of a skip proves that no handler has had the event
-		return i.skipped(ctx, events)
-	}
-	err = postgres.Each(ctx, i.DB, i.query(rowsSQL), []any{i.Consumer, IDs(events)}, func(scan postgres.Scan) error {
-		var n int
-		var waiting, withheld bool
-		if err := scan(&n, &waiting, &withheld); err != nil {
-			return err
-		}
-		e := events[n-1]
+	var waiting, withheld bool
+	lacking, err := i.pick(ctx, rowsSQL, events, []any{&waiting, &withheld}, func(e *Event) bool {
 		e.Waiting = waiting
-		if (e.Erased && !waiting) || (!e.Erased && !withheld) {
-			lacking = append(lacking, e)
-		}
-		return nil
+		return (e.Erased && !waiting) || (!e.Erased && !withheld)
 	})
 	if err != nil {
 		return nil, err
 	}
 	return lacking, i.guard(ctx, lacking)
+}
+
+// pick runs a statement whose parameters are the consumer, the events' ids and args, and returns the events that its rows number. If the
+// rows have further columns, keep reads them, completes the event and says whether it counts.
+func (i Inbox) pick(ctx context.Context, statement string, events []Event, columns []any, keep func(*Event) bool, args ...any) (picked []Event, err error) {
+	err = postgres.Each(ctx, i.DB, i.query(statement), append([]any{i.Consumer, IDs(events)}, args...), func(scan postgres.Scan) error {
+		var n int
+		if err := scan(append([]any{&n}, columns...)...); err != nil {
+			return err
+		}
+		if e := events[n-1]; keep == nil || keep(&e) {
+			picked = append(picked, e)
+		}
+		return nil
+	})
+	return picked, err
 }
 
 // Withhold closes erased events. Otherwise reconciliation and retention would wait for them for ever.

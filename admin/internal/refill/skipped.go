@@ -32,18 +32,3 @@ func (i *Inbox) SelectSkipped(ctx context.Context, eventType string) (events int
 func (i Inbox) SkippedIDs(ctx context.Context) ([]string, error) {
 	return postgres.Collect(ctx, i.DB, func(id *string) []any { return []any{id} }, i.query(skippedIDsSQL), i.Consumer, i.Topic, i.skippedTypes)
 }
-
-func (i Inbox) skipped(ctx context.Context, events []Event) (skipped []Event, err error) {
-	err = postgres.Each(ctx, i.DB, i.query(skippedSQL), []any{i.Consumer, IDs(events), i.skippedTypes}, func(scan postgres.Scan) error {
-		var n int
-		var erased bool
-		if err := scan(&n, &erased); err != nil {
-			return err
-		}
-		e := events[n-1]
-		e.Erased = e.Erased || erased // its record still has the content
-		skipped = append(skipped, e)
-		return nil
-	})
-	return skipped, err
-}

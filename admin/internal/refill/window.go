@@ -6,8 +6,8 @@ import (
 	_ "embed"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 //go:embed sql/handled_before.sql
@@ -31,7 +31,7 @@ func (w Window) Edge() time.Time {
 
 // Window reads the shortest window of the database's cleaners. Without a recorded cleaner, it is the default.
 func (i Inbox) Window(ctx context.Context) (Window, error) {
-	w := Window{Length: inboxstore.DefaultDedupWindow}
+	w := Window{Length: inbox.DefaultDedupWindow}
 	var milliseconds sql.NullInt64
 	err := postgres.QueryRow(ctx, i.DB, i.query(windowSQL)).Scan(&w.Now, &milliseconds)
 	if milliseconds.Valid {

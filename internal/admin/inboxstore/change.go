@@ -8,11 +8,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
-	"github.com/lib/pq"
-
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/consumer/external"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -41,18 +41,25 @@ type changed struct {
 	hash  []byte
 }
 
+func (c *changed) columns() []any { return []any{&c.Consumer, &c.EventID, &c.state} }
+
 // closeColumns returns the destinations for a row of close.sql.
-func (c *changed) closeColumns() []any {
-	return []any{&c.Consumer, &c.EventID, &c.state, &c.topic, &c.hash}
+func (c *changed) closeColumns() []any { return append(c.columns(), &c.topic, &c.hash) }
+
+// step changes events in a transaction. It gets them as two parallel arrays for its statement, and returns those that it has changed.
+type step func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error)
+
+// updating returns the step of a statement whose further parameters are args.
+func (s *Store) updating(statement string, args ...any) step {
+	return func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error) {
+		return postgres.Collect(ctx, tx, (*changed).columns, s.SQL(statement), append([]any{consumers, eventIDs}, args...)...)
+	}
 }
 
-// change finds the events of an operation, changes them with do in one transaction, and reports the result for each. do gets the
-// events as two parallel arrays for its statement, and returns those that it has changed. A dry run does not call do.
-// within names the states that do accepts, so that the report can say why another event was left alone.
-func (s *Store) change(
-	ctx context.Context, op Operation, by By, within scope, do func(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) ([]changed, error),
-) ([]Change, error) {
-	if err := errors.Join(op.Validate(), ValidateBy(by)); err != nil {
+// change finds the events of an operation, changes them with do in one transaction, and reports the result for each. A dry run does not
+// call do. within names the states that do accepts, so that the report can say why another event was left alone.
+func (s *Store) change(ctx context.Context, op Operation, by By, within scope, do step) ([]Change, error) {
+	if err := ValidateBy(by); err != nil {
 		return nil, err
 	}
 	named, err := s.selectedEvents(ctx, op.Selection)
@@ -61,93 +68,72 @@ func (s *Store) change(
 	}
 	consumers, eventIDs := refColumns(named)
 	if op.DryRun {
-		return s.reportChanges(ctx, s.db, op, within, named, nil)
-	}
-	var changes []Change
-	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		done, err := do(ctx, tx, pq.Array(consumers), pq.Array(eventIDs))
-		if err != nil {
-			return err
-		}
-		changes, err = s.reportChanges(ctx, tx, op, within, named, done)
-		return err
-	})
-	return changes, err
-}
-
-// selectedEvents returns the events that a selection names, or that its filter matches now.
-func (s *Store) selectedEvents(ctx context.Context, selection Selection) ([]Ref, error) {
-	if selection.Events != nil {
-		return selection.Events, nil
-	}
-	filter := selection.Filter
-	filter.After, filter.Limit = Cursor{}, MaxPage
-	var named []Ref
-	for {
-		page, err := s.List(ctx, filter)
+		current, err := postgres.Collect(ctx, s.db, (*changed).columns, s.SQL(statesSQL), consumers, eventIDs)
 		if err != nil {
 			return nil, err
 		}
-		for _, d := range page {
-			named = append(named, Ref{d.Consumer, d.EventID})
-			filter.After = d.Cursor()
-		}
-		switch {
-		case len(named) > MaxSelection:
-			return nil, fmt.Errorf("more than %d events match: narrow it down", MaxSelection)
-		case len(page) < MaxPage:
-			return named, nil
-		}
+		predicted := slices.DeleteFunc(slices.Clone(current), func(c changed) bool { return !within.has(c.state) })
+		return within.report(named, current, predicted), nil
 	}
-}
-
-// reportChanges returns a Change for each of the named events. done has the events that the statement has changed. In a dry run,
-// done is empty, and an event's current state predicts the result. If the number of changes is not op.Expect, reportChanges returns
-// an error, which rolls the operation back.
-func (s *Store) reportChanges(ctx context.Context, db postgres.Executor, op Operation, within scope, named []Ref, done []changed) ([]Change, error) {
-	consumers, eventIDs := refColumns(named)
-	current, err := postgres.Collect(ctx, db, func(c *changed) []any { return []any{&c.Consumer, &c.EventID, &c.state} },
-		s.SQL(statesSQL), pq.Array(consumers), pq.Array(eventIDs))
+	var changes []Change
+	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		done, err := do(ctx, tx, consumers, eventIDs)
+		if err != nil {
+			return err
+		}
+		if op.AllOrNone && len(done) != len(named) {
+			return fmt.Errorf("%w: %d would change, not %d", confirmation.ErrChanged, len(done), len(named))
+		}
+		current, err := postgres.Collect(ctx, tx, (*changed).columns, s.SQL(statesSQL), consumers, eventIDs)
+		changes = within.report(named, current, done)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	states := map[Ref]string{} // the current state of each event that has a row
-	before := map[Ref]string{} // the earlier state of each changed event
+	return changes, nil
+}
+
+// selectedEvents returns the events that a selection names, or that its filter matches now.
+func (s *Store) selectedEvents(ctx context.Context, selection Selection) (named []Ref, err error) {
+	if selection.Events != nil {
+		return selection.Events, nil
+	}
+	selection.Filter.After = Cursor{}
+	for d, err := range s.All(ctx, selection.Filter, MaxPage) {
+		if err != nil {
+			return nil, err
+		}
+		if len(named) == MaxSelection {
+			return nil, fmt.Errorf("more than %d events match: narrow it down", MaxSelection)
+		}
+		named = append(named, Ref{d.Consumer, d.EventID})
+	}
+	return named, nil
+}
+
+// report returns a Change for each of the named events, without repeats. current has those that have a row, and done those that change.
+func (within scope) report(named []Ref, current, done []changed) []Change {
+	results := map[Ref]Change{}
 	for _, c := range current {
-		states[c.Ref] = c.state
+		results[c.Ref] = Change{Ref: c.Ref, State: c.state, Err: fmt.Errorf("%w: it is %s", within.refusal, c.state)}
 	}
 	for _, c := range done {
-		before[c.Ref] = c.state
+		results[c.Ref] = Change{Ref: c.Ref, State: c.state}
 	}
 	changes := []Change{}
 	seen := map[Ref]bool{}
-	count := 0
 	for _, ref := range named {
-		if seen[ref] {
-			continue
+		change, hasRow := results[ref]
+		if !hasRow {
+			change = Change{Ref: ref, Err: ErrNotFound}
+		}
+		if !seen[ref] {
+			changes = append(changes, change)
 		}
 		seen[ref] = true
-		change := Change{Ref: ref, State: states[ref]}
-		state, isChanged := before[ref]
-		if op.DryRun { // no statement has run, so predict its result
-			state = change.State
-			isChanged = within.has(state)
-		}
-		switch {
-		case isChanged:
-			change.State = state
-			count++
-		case change.State == "": // the event has no row
-			change.Err = ErrNotFound
-		default:
-			change.Err = fmt.Errorf("%w: it is %s", within.refusal, change.State)
-		}
-		changes = append(changes, change)
 	}
-	if op.Expect != nil && *op.Expect != count {
-		return nil, fmt.Errorf("%w: %d would change, not %d", ErrUnexpectedCount, count, *op.Expect)
-	}
-	return changes, nil
+	return changes
 }
 
 // closeEvents gives open events the final state "discarded" or "superseded", and releases the keys that they have blocked.

@@ -15,14 +15,14 @@ import (
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
-	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/outbox"
 )
 
 //go:embed sql/correction_source.sql
@@ -31,96 +31,36 @@ var correctionSourceSQL string
 var (
 	// ErrUnchanged means that a correction has the same payload as the original. Use a replay to handle that payload again.
 	ErrUnchanged = kind.Conflict.New("the payload is the original's: replay it instead")
-	// ErrInvalidPayload means that the validator of a correction refused its payload.
-	ErrInvalidPayload = errors.New("invalid payload")
 
 	// errDryRun makes the transaction of a dry run roll back. It never reaches the caller.
 	errDryRun = errors.New("dry run")
 )
 
-// Correction is a changed payload for an event that a consumer could not handle.
-type Correction struct {
-	Ref
-
-	// Payload replaces the original payload. Nil makes a tombstone.
-	Payload []byte
-	// NewID is the event_id of the correction. The default is a fresh UUIDv7.
-	NewID string
-	// Topic receives the correction. The default is the original's topic.
-	Topic string
-	// Version returns the correction's aggregate_version, inside the transaction that writes it. Nil keeps the original's version.
-	// Set it if the outbox still has the original, because an outbox refuses a second event with the same version.
-	Version func(ctx context.Context, tx *sql.Tx, aggregateType, aggregateID string) (int64, error)
-	// Validator checks Payload before anything is written. It is optional.
-	Validator PayloadValidator
-	// DryRun reports what would change and rolls everything back.
-	DryRun bool
-}
-
-// Validate returns an error that names every invalid field.
-func (c Correction) Validate() error {
-	var errs []error
-	if c.NewID != "" {
-		errs = append(errs, naming.ValidateID(c.NewID))
-	}
-	if c.NewID == c.EventID && c.NewID != "" {
-		errs = append(errs, errors.New("NewID is the original's"))
-	}
-	if c.Topic != "" {
-		errs = append(errs, naming.ValidateTopic(c.Topic))
-	}
-	if c.Validator != nil {
-		if err := c.Validator.Validate(c.Payload); err != nil {
-			errs = append(errs, fmt.Errorf("%w: %w", ErrInvalidPayload, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// PayloadValidator checks a payload, for example against a compiled schema.
-type PayloadValidator interface {
-	Validate(payload []byte) error
-}
-
-// Correct replaces a dead, parked or blocked event with another event that has a changed payload. One transaction publishes the
-// correction, marks the original as superseded and writes an audit row. If the original is parked or blocked, the same transaction
-// stores the correction in its place, with its aggregate version. A Subscriber emits it there, and the published copy is a duplicate.
+// Correct replaces a dead, parked or blocked event, as admin.Client.Correct describes. One transaction publishes the correction, marks the
+// original as superseded and writes an audit row. If the original is parked or blocked, the same transaction stores the correction in
+// its place, with its aggregate version. A Subscriber emits it there, and the published copy is a duplicate.
 //
-// The correction keeps the original's metadata, including aggregate and record key. It gets its own event_id and names the
-// original in event.CorrectsIDKey. Every consumer of the topic receives it. A consumer that has handled the original or another
-// correction of it skips it. Any other consumer handles it instead of the original, and in the original's place if that still waits.
-//
-// If this outbox does not write the original's topic, nothing is published there. Only this consumer's inbox gets the correction.
-//
-// The publisher must write in the transaction of the message's context, as outbox.NewContextPublisher does. A dry run needs the
-// publisher too: it does all the work and rolls back, so it fails where a real run would. Payloads appear neither in errors nor
-// in the audit.
-//
-// Correct returns ErrNotFound, ErrNotOpen, ErrCalling, ErrUnchanged, ErrInvalidPayload or the publisher's error.
-func (s *Store) Correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (Corrected, error) {
-	err := errors.Join(c.Validate(), ValidateBy(by))
-	if publisher == nil {
-		err = errors.Join(errors.New("the publisher is missing"), err)
-	}
-	if err != nil {
-		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
+// A dry run does all the work and rolls back, so it fails where a real run would. Correct returns ErrNotFound, ErrNotOpen, ErrCalling,
+// ErrUnchanged or the outbox's error.
+func (s *Store) Correct(ctx context.Context, c admintype.Correction, by By, dryRun bool) (Corrected, error) {
+	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: s.Schema(), MaxRecordBytes: s.config.MaxRecordBytes}, nil)
+	if err := errors.Join(err, ValidateBy(by)); err != nil {
+		return Corrected{}, failed("correct", err)
 	}
 	givenID := c.NewID
-	if givenID == "" {
-		c.NewID = uuid.Must(uuid.NewV7()).String()
-	}
-	corrected, err := s.correct(ctx, c, publisher, by)
-	if err != nil {
-		return Corrected{}, fmt.Errorf("inbox: correct: %w", err)
-	}
-	if c.DryRun {
+	c.NewID = cmp.Or(givenID, uuid.Must(uuid.NewV7()).String())
+	corrected, err := s.correct(ctx, c, publisher, by, dryRun)
+	if dryRun {
 		corrected.EventID = givenID // a real run would generate another id
+	}
+	if err := errors.Join(err, publisher.Close()); err != nil {
+		return Corrected{}, failed("correct", err)
 	}
 	return corrected, nil
 }
 
-// correct is the work of Correct, for a valid Correction that has its NewID.
-func (s *Store) correct(ctx context.Context, c Correction, publisher message.Publisher, by By) (corrected Corrected, err error) {
+// correct is the work of Correct, for a Correction that has its NewID.
+func (s *Store) correct(ctx context.Context, c admintype.Correction, publisher message.Publisher, by By, dryRun bool) (Corrected, error) {
 	original, corrected, err := s.planCorrection(ctx, c)
 	if err != nil {
 		return Corrected{}, err
@@ -143,7 +83,7 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 		if err != nil {
 			return err
 		}
-		if err := c.setVersion(ctx, tx, msg); err != nil {
+		if err := s.setVersion(ctx, tx, msg, c.Version); err != nil {
 			return err
 		}
 		corrected.AggregateVersion = header.VersionOf(msg.Metadata) // the publisher refuses another producer's invalid version below
@@ -156,7 +96,7 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 				return err
 			}
 		}
-		consumers, eventIDs := pq.Array([]string{c.Consumer}), pq.Array([]string{c.EventID})
+		consumers, eventIDs := refColumns([]Ref{c.Ref})
 		const finalState, auditAction = "superseded", "inbox.correct"
 		if _, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail)); err != nil {
 			return err
@@ -175,7 +115,7 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 				return err
 			}
 		}
-		if c.DryRun {
+		if dryRun {
 			return errDryRun
 		}
 		return nil
@@ -187,7 +127,7 @@ func (s *Store) correct(ctx context.Context, c Correction, publisher message.Pub
 }
 
 // planCorrection reads the original and says what would change.
-func (s *Store) planCorrection(ctx context.Context, c Correction) (DeadLetter, Corrected, error) {
+func (s *Store) planCorrection(ctx context.Context, c admintype.Correction) (DeadLetter, Corrected, error) {
 	d, err := s.Show(ctx, c.Consumer, c.EventID)
 	if err != nil {
 		return DeadLetter{}, Corrected{}, err
@@ -249,20 +189,22 @@ func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, original DeadLe
 	return err
 }
 
-// setVersion sets the aggregate_version of msg, if the caller gave Correction.Version and the event has an aggregate.
-func (c Correction) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message) error {
+// setVersion sets the aggregate_version of msg, if there is a Correction.Version and the event has an aggregate.
+func (s *Store) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message, version int64) (err error) {
 	aggregateType, id := msg.Metadata[event.AggregateTypeKey], msg.Metadata[event.AggregateIDKey]
-	if c.Version == nil || aggregateType == "" || id == "" {
+	if version == 0 || aggregateType == "" || id == "" {
 		return nil
 	}
-	version, err := c.Version(ctx, tx, aggregateType, id)
+	if version == admintype.NextVersion {
+		version, err = outbox.Tables{Schema: s.Schema()}.NextVersion(ctx, tx, aggregateType, id)
+	}
 	msg.Metadata[event.AggregateVersionKey] = strconv.FormatInt(version, 10)
 	return err
 }
 
 // correctionOf returns the message of a correction: the original d with another id and payload. It drops the metadata that applied
 // only to the original's delivery, such as its delay. payloadHash is that of the original's row.
-func correctionOf(d DeadLetter, c Correction, payloadHash []byte) (*message.Message, error) {
+func correctionOf(d DeadLetter, c admintype.Correction, payloadHash []byte) (*message.Message, error) {
 	msg := message.NewMessage(c.NewID, c.Payload)
 	maps.Copy(msg.Metadata, d.Headers)
 	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/outboxstore"
@@ -26,8 +27,8 @@ func correctionOf(t *testing.T, store *inboxstore.Store, db *sql.DB, original in
 	writesOrders(t, db)
 	original.Consumer = "failing-" + newID
 	bury(t, store, original)
-	c := inboxstore.Correction{Consumer: original.Consumer, EventID: original.ID, NewID: newID, Payload: paid(newID).Payload}
-	_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+	c := admintype.Correction{Consumer: original.Consumer, EventID: original.ID, NewID: newID, Payload: paid(newID).Payload}
+	_, err := store.Correct(t.Context(), c, operator, false)
 	require.NoError(t, err)
 	written, err := outboxstore.NewReader(db, "").Show(t.Context(), newID, true)
 	require.NoError(t, err)
@@ -138,12 +139,12 @@ func TestACorrectionOnAnotherServicesTopicTakesItsOriginalsPlaceInTheInbox(t *te
 	bury(t, store, keyed("dead", "other"))
 	bury(t, store, paid("keyless"))
 	for _, id := range []string{"parked", "dead", "keyless"} {
-		c := inboxstore.Correction{Consumer: "projection", EventID: id, NewID: "follower", Payload: []byte("good")}
-		_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		c := admintype.Correction{Consumer: "projection", EventID: id, NewID: "follower", Payload: []byte("good")}
+		_, err := store.Correct(t.Context(), c, operator, false)
 		require.ErrorContains(t, err, `"follower" already`)
 		c.NewID = id + "-1"
-		for _, c.DryRun = range []bool{true, false} {
-			corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		for _, dryRun := range []bool{true, false} {
+			corrected, err := store.Correct(t.Context(), c, operator, dryRun)
 			require.NoError(t, err)
 			require.True(t, corrected.InboxOnly)
 		}

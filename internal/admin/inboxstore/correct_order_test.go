@@ -1,7 +1,6 @@
 package inboxstore_test
 
 import (
-	"context"
 	"database/sql"
 	"maps"
 	"strconv"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/outboxstore"
@@ -29,10 +29,10 @@ func correctAs(t *testing.T, store *inboxstore.Store, db *sql.DB, consumer, id, 
 	t.Helper()
 	writesOrders(t, db)
 	e := keyed(newID, "k")
-	corrected, err := store.Correct(t.Context(), inboxstore.Correction{
+	corrected, err := store.Correct(t.Context(), admintype.Correction{
 		Consumer: consumer, EventID: id, NewID: newID, Payload: e.Payload,
-		Version: func(context.Context, *sql.Tx, string, string) (int64, error) { return version, nil },
-	}, contextPublisher(t), operator)
+		Version: version,
+	}, operator, false)
 	require.NoError(t, err)
 	written, err := outboxstore.NewReader(db, "").Show(t.Context(), newID, true)
 	require.NoError(t, err)

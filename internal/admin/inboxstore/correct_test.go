@@ -4,14 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
-	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/outboxstore"
@@ -20,16 +19,6 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
-
-// amountValidator wants an amount.
-type amountValidator struct{}
-
-func (amountValidator) Validate(payload []byte) error {
-	if !strings.Contains(string(payload), `"amount"`) {
-		return errors.New("amount is missing")
-	}
-	return nil
-}
 
 func contextPublisher(t *testing.T) *outbox.ContextPublisher {
 	t.Helper()
@@ -59,11 +48,11 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		require.NoError(t, err)
 		writesOrders(t, migrated)
 		bury(t, store, order("e-1"))
-		c := inboxstore.Correction{
+		c := admintype.Correction{
 			Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
-			NewID: "e-1-corrected", Validator: amountValidator{}, DryRun: true,
+			NewID: "e-1-corrected",
 		}
-		planned, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		planned, err := store.Correct(t.Context(), c, operator, true)
 		require.NoError(t, err)
 		differences, err := json.Marshal(planned.Diff.Differences)
 		require.NoError(t, err)
@@ -75,8 +64,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		require.EqualValues(t, 3, planned.AggregateVersion)
 		require.Zero(t, testkit.Scan[int](t, migrated, "select (select count(*) from millrace.outbox) + (select count(*) from millrace.audit)"))
 
-		c.DryRun = false
-		corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+		corrected, err := store.Correct(t.Context(), c, operator, false)
 		require.NoError(t, err)
 		require.Equal(t, planned, corrected)
 		d, err = store.Show(t.Context(), "projection", "e-1")
@@ -96,7 +84,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		require.Contains(t, detail, "e-1-corrected")
 		require.NotContains(t, detail, "lines", "no payload is in the audit")
 
-		_, err = store.Correct(t.Context(), c, contextPublisher(t), operator)
+		_, err = store.Correct(t.Context(), c, operator, false)
 		require.ErrorIs(t, err, inboxstore.ErrNotOpen)
 		require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inboxstore.ErrNotDead)
 	})
@@ -117,9 +105,9 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 		original := event.New("order.paid", []byte("{}"), event.WithID("e-1"), event.Aggregate("order", "4711", 3))
 		return contextPublisher(t).Publish("orders", event.InTx(ctx, original, tx))
 	}))
-	c := inboxstore.Correction{Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12}`)}
-	for _, c.DryRun = range []bool{true, false} {
-		_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+	c := admintype.Correction{Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12}`)}
+	for _, dryRun := range []bool{true, false} {
+		_, err := store.Correct(t.Context(), c, operator, dryRun)
 		require.ErrorIs(t, err, outbox.ErrConflict, "the original has that version")
 		require.ErrorContains(t, err, "aggregate order/4711, aggregate_version 3")
 	}
@@ -128,17 +116,12 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 	require.Equal(t, "dead", d.State)
 	require.Zero(t, testkit.Scan[int](t, db, "select count(*) from millrace.audit"))
 
-	c.Version = func(_ context.Context, _ *sql.Tx, aggregateType, id string) (int64, error) {
-		require.Equal(t, "order/4711", aggregateType+"/"+id)
-		return 9, nil
-	}
-	c.DryRun = true
-	planned, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+	c.Version = 9
+	planned, err := store.Correct(t.Context(), c, operator, true)
 	require.NoError(t, err)
 	require.EqualValues(t, 9, planned.AggregateVersion)
 	require.Empty(t, planned.EventID)
-	c.DryRun = false
-	corrected, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+	corrected, err := store.Correct(t.Context(), c, operator, false)
 	require.NoError(t, err)
 	require.Equal(t, planned.AggregateVersion, corrected.AggregateVersion)
 	require.Equal(t, 9, testkit.Scan[int](t, db, "select aggregate_version from millrace.outbox where event_id = $1", corrected.EventID))
@@ -148,17 +131,17 @@ func TestABadCorrectionIsRefused(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, order("e-1"))
-	c := inboxstore.Correction{Consumer: "projection", EventID: "e-1", Payload: order("e-1").Payload}
-	_, err := store.Correct(t.Context(), c, contextPublisher(t), operator)
+	c := admintype.Correction{Consumer: "projection", EventID: "e-1", Payload: order("e-1").Payload}
+	_, err := store.Correct(t.Context(), c, operator, false)
 	require.ErrorIs(t, err, inboxstore.ErrUnchanged)
-	c.Payload, c.Validator, c.NewID, c.Topic = []byte("{}"), amountValidator{}, "e-1", "no topic"
-	_, err = store.Correct(t.Context(), c, nil, inboxstore.By{})
-	require.ErrorIs(t, err, inboxstore.ErrInvalidPayload)
-	for _, field := range []string{"amount is missing", "NewID", "topic", "publisher", "Actor"} {
-		require.ErrorContains(t, err, field)
+	_, err = store.Correct(t.Context(), c, inboxstore.By{}, false)
+	require.ErrorContains(t, err, "Actor")
+	c.NewID, c.Topic, c.Version = "e-1", "no topic", -2
+	for _, field := range []string{"NewID", "topic", "Version"} {
+		require.ErrorContains(t, c.Validate(), field)
 	}
-	c = inboxstore.Correction{Consumer: "projection", EventID: "absent"}
-	_, err = store.Correct(t.Context(), c, contextPublisher(t), operator)
+	c = admintype.Correction{Consumer: "projection", EventID: "absent"}
+	_, err = store.Correct(t.Context(), c, operator, false)
 	require.ErrorIs(t, err, inboxstore.ErrNotFound)
 }
 

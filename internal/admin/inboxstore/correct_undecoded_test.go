@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -22,7 +23,7 @@ func TestAPublishedCorrectionHasNoDecryptedMetadata(t *testing.T) {
 	e.Source.Headers["owner"], e.Source.Headers["sealed_address"] = "\xff", "sealed"
 	e.Headers["owner"], e.Headers["address"] = "secret", "secret"
 	bury(t, store, e)
-	_, err = store.Correct(t.Context(), inboxstore.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, contextPublisher(t), operator)
+	_, err = store.Correct(t.Context(), admintype.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, operator, false)
 	require.NoError(t, err)
 	metadata := testkit.Scan[string](t, db, "select metadata from millrace.outbox where event_id = 'e-2'")
 	require.NotContains(t, metadata, "secret")
@@ -39,7 +40,7 @@ func TestAPublishedCorrectionLacksAHeaderThatDescribesTheOldPayload(t *testing.T
 	e.Source = &header.Source{Value: []byte("compressed"), Headers: maps.Clone(e.Headers)}
 	e.Source.Headers["encoding"], e.Headers[header.ReceivedKey] = "gzip", e.ID
 	bury(t, store, e)
-	_, err := store.Correct(t.Context(), inboxstore.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, contextPublisher(t), operator)
+	_, err := store.Correct(t.Context(), admintype.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, operator, false)
 	require.NoError(t, err)
 	metadata := testkit.Scan[string](t, db, "select metadata from millrace.outbox where event_id = 'e-2'")
 	require.NotContains(t, metadata, "gzip")

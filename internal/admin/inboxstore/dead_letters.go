@@ -4,14 +4,17 @@ package inboxstore
 // (Export). filter.go has the filter that selects the events.
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"time"
+
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -19,8 +22,8 @@ import (
 
 // refColumns turns references into two parallel arrays for a statement, without repeats. It drops names that PostgreSQL cannot
 // store, because no row can have them.
-func refColumns(list []Ref) (consumers, eventIDs []string) {
-	consumers, eventIDs = []string{}, []string{}
+func refColumns(list []Ref) (consumers, eventIDs pq.StringArray) {
+	consumers, eventIDs = pq.StringArray{}, pq.StringArray{}
 	seen := make(map[Ref]bool, len(list))
 	for _, r := range list {
 		if seen[r] || !postgres.IsText(r.Consumer) || !postgres.IsText(r.EventID) {
@@ -35,16 +38,13 @@ func refColumns(list []Ref) (consumers, eventIDs []string) {
 // NoFingerprint stands for the fingerprint of a dead letter that was stored without one.
 const NoFingerprint = "none"
 
-var (
-	//go:embed sql/list.sql
-	listSQL string
-)
+//go:embed sql/list.sql
+var listSQL string
 
 // List returns one page of the events that match filter, ordered by UpdatedAt, oldest first.
 func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
-	setFilterDefaults(&filter)
-	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("inbox: list: %w", err)
+	if err := complete(&filter); err != nil {
+		return nil, failed("list", err)
 	}
 	query := s.filtered(listSQL, filter.State) // with the filter's conditions written in
 	args := append(filterArguments(filter), filter.After.UpdatedAt, filter.After.Consumer, filter.After.EventID, filter.Limit)
@@ -53,10 +53,28 @@ func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
 		page = append(page, DeadLetter{})
 		return page[len(page)-1].Scan(scan)
 	})
-	if err != nil {
-		return nil, fmt.Errorf("inbox: list: %w", err)
+	return page, failed("list", err)
+}
+
+// All yields the events of all pages of List, and ends after an error. It ignores filter.Limit.
+func (s *Store) All(ctx context.Context, filter Filter, pageSize int) iter.Seq2[DeadLetter, error] {
+	return func(yield func(DeadLetter, error) bool) {
+		filter.Limit = min(pageSize, MaxPage)
+		for more := true; more; {
+			page, err := s.List(ctx, filter)
+			if err != nil {
+				yield(DeadLetter{}, err)
+				return
+			}
+			for _, d := range page {
+				if !yield(d, nil) {
+					return
+				}
+				filter.After = d.Cursor()
+			}
+			more = len(page) == filter.Limit
+		}
 	}
-	return page, nil
 }
 
 // exported is an event as Export writes it.
@@ -88,43 +106,34 @@ type exported struct {
 //
 // Export keeps one payload in memory at a time. Events that are replayed during the export may be missing.
 func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written int, err error) {
-	filter.Limit = 100 // the size of a page; the loop reads all pages
-	setFilterDefaults(&filter)
 	encoder := json.NewEncoder(w)
 	encoder.SetEscapeHTML(false)
-	for {
-		page, err := s.List(ctx, filter)
+	states := selectedStates(cmp.Or(filter.State, inbox.StateDead))
+	for d, err := range s.All(ctx, filter, 100) {
+		if err == nil {
+			d, err = s.Show(ctx, d.Consumer, d.EventID) // List has left out the payload
+		}
+		deleted := errors.Is(err, ErrNotFound)
+		stateChanged := err == nil && !slices.Contains(states, d.State)
+		if deleted || stateChanged {
+			continue
+		}
+		if err == nil {
+			err = export(encoder, d)
+		}
 		if err != nil {
-			return written, err
+			return written, failed("export", err)
 		}
-		for _, d := range page {
-			filter.After = d.Cursor()
-			d, err := s.Show(ctx, d.Consumer, d.EventID) // List has left out the payload
-			deleted := errors.Is(err, ErrNotFound)
-			stateChanged := err == nil && !slices.Contains(selectedStates(filter.State), d.State)
-			if deleted || stateChanged {
-				continue
-			}
-			if err != nil {
-				return written, err
-			}
-			line, err := exportedOf(d)
-			if err == nil {
-				err = encoder.Encode(line)
-			}
-			if err != nil {
-				return written, fmt.Errorf("inbox: export: %w", err)
-			}
-			written++
-		}
-		if len(page) < filter.Limit {
-			return written, nil
-		}
+		written++
 	}
+	return written, nil
 }
 
-func exportedOf(d DeadLetter) (exported, error) {
+func export(to *json.Encoder, d DeadLetter) error {
 	headers, err := inbox.EncodeHeaders(d.Headers)
+	if err != nil {
+		return err
+	}
 	e := exported{
 		Ref: Ref{d.Consumer, d.EventID}, State: d.State, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset, Key: d.Key, Payload: d.Payload,
 		Headers: headers, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays, ErrorClass: d.ErrorClass,
@@ -132,8 +141,7 @@ func exportedOf(d DeadLetter) (exported, error) {
 		CreatedAt: d.CreatedAt.UTC(), UpdatedAt: d.UpdatedAt.UTC(),
 	}
 	if d.RecordTime != nil {
-		at := d.RecordTime.UTC()
-		e.RecordTime = &at
+		e.RecordTime = new(d.RecordTime.UTC())
 	}
-	return e, err
+	return to.Encode(e)
 }

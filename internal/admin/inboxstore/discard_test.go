@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -53,8 +55,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		grouped += g.Count
 	}
 	require.EqualValues(t, 3, grouped)
-	_, err = store.PlanReplay(t.Context(), inboxstore.ReplayRequest{Filter: inboxstore.Filter{State: "parked"}})
-	require.ErrorContains(t, err, "State")
+	require.ErrorContains(t, admintype.ReplayRequest{Filter: inboxstore.Filter{State: "parked"}}.Validate(), "State")
 	changes, err := store.Discard(t.Context(), named("e-000", "absent", "e-000"), operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 2)
@@ -83,14 +84,13 @@ func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 	changes, err := store.Assign(t.Context(), "bob", op, operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 12)
-	wrong := 11
-	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{Expect: &wrong}, operator)
-	require.ErrorIs(t, err, inboxstore.ErrUnexpectedCount)
+	oneIsGone := []inboxstore.Ref{changes[0].Ref, {Consumer: "projection", EventID: "absent"}}
+	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{Events: oneIsGone, AllOrNone: true}, operator)
+	require.ErrorIs(t, err, confirmation.ErrChanged)
 	page, err := store.List(t.Context(), inboxstore.Filter{Owner: "bob"})
 	require.NoError(t, err)
 	require.Empty(t, page)
-	right := 12
-	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{Expect: &right}, operator)
+	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{AllOrNone: true}, operator)
 	require.NoError(t, err)
 	page, err = store.List(t.Context(), inboxstore.Filter{Owner: "bob"})
 	require.NoError(t, err)
@@ -145,11 +145,12 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 	require.NoError(t, err)
 	const due = "select coalesce(string_agg(event_id, ' '), '') from millrace.inbox where due_at <= now()"
 
-	changes, err := store.Retry(t.Context(), inboxstore.Operation{DryRun: true}, operator)
+	parked := inboxstore.Filter{State: inbox.StateParked}
+	changes, err := store.Retry(t.Context(), inboxstore.Operation{Filter: parked, DryRun: true}, operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 4)
 	require.Empty(t, testkit.Scan[string](t, db, due))
-	_, err = store.Retry(t.Context(), inboxstore.Operation{Expect: new(4)}, operator)
+	_, err = store.Retry(t.Context(), inboxstore.Operation{Filter: parked, AllOrNone: true}, operator)
 	require.NoError(t, err)
 	require.NoError(t, handler.Rollback())
 	require.Equal(t, "idle", testkit.Scan[string](t, db, due))
@@ -162,8 +163,6 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 		require.ErrorIs(t, changes[0].Err, inboxstore.ErrNotParked)
 		require.ErrorIs(t, changes[1].Err, inboxstore.ErrNotParked)
 	}
-	_, err = store.Retry(t.Context(), inboxstore.Operation{Filter: inboxstore.Filter{State: inbox.StateDead}}, operator)
-	require.ErrorContains(t, err, "State")
 }
 
 func TestEventsAreSelectedByTenantKeyAndType(t *testing.T) {
@@ -192,7 +191,7 @@ func TestEventsAreSelectedByTenantKeyAndType(t *testing.T) {
 	require.Len(t, keys, 2)
 	require.Equal(t, []any{acme.Tenant, int64(3)}, []any{keys[0].Tenant, keys[0].Count})
 
-	_, err = store.Discard(t.Context(), inboxstore.Operation{Filter: acme, Expect: new(3)}, operator)
+	_, err = store.Discard(t.Context(), inboxstore.Operation{Filter: acme, AllOrNone: true}, operator)
 	require.NoError(t, err)
 	states(t, store, map[string]string{"e0": "discarded", "e1": "discarded", "e2": "discarded", "e3": "parked"})
 }

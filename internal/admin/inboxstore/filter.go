@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/admin/errorpattern"
+	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/consumer/errortext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -23,9 +23,19 @@ var (
 	errorsSQL string
 )
 
-func setFilterDefaults(f *Filter) {
+// complete sets the defaults of a filter, and validates it.
+func complete(f *Filter) error {
 	f.State = cmp.Or(f.State, inbox.StateDead)
 	f.Limit = cmp.Or(f.Limit, 100)
+	return kind.Invalid.Mark(f.Validate())
+}
+
+// summarize runs a statement that takes the parameters of filter.sql and a limit.
+func summarize[T any](ctx context.Context, s *Store, template string, filter Filter, columns func(*T) []any) ([]T, error) {
+	if err := complete(&filter); err != nil {
+		return nil, err
+	}
+	return postgres.Collect(ctx, s.db, columns, s.filtered(template, filter.State), append(filterArguments(filter), filter.Limit)...)
 }
 
 // filterArguments returns $1 to $11, the parameters of filter.sql.
@@ -72,15 +82,11 @@ func (s *Store) filtered(template, state string) string {
 // Errors counts the distinct last errors of the selected events, the most frequent first. It tells "HTTP 503" from "HTTP 402", which
 // have one fingerprint. It reads the error of every selected event.
 func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, error) {
-	setFilterDefaults(&selection.Filter)
-	if err := selection.Validate(); err != nil {
-		return nil, fmt.Errorf("inbox: errors: %w", err)
+	if err := complete(&selection.Filter); err != nil {
+		return nil, failed("errors", err)
 	}
 	counts, err := s.countErrors(ctx, s.filtered(errorsSQL, selection.Filter.State), selectionArguments(selection))
-	if err != nil {
-		return nil, fmt.Errorf("inbox: errors: %w", err)
-	}
-	return counts, nil
+	return counts, failed("errors", err)
 }
 
 // countErrors counts the errors of each group by their pattern, the most frequent first. The statement must return consumer, topic,

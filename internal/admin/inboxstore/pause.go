@@ -6,13 +6,11 @@ package inboxstore
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -39,33 +37,19 @@ type Pause struct {
 	Since    time.Time
 }
 
-// Pause makes all processes of a consumer wait until Resume, also processes that start later. They notice within 3 s, and finish
-// the deliveries that have begun. Parked events and earlier replays wait too. A replay that you begin or continue during the pause
-// does run, so you can try a fix on the dead letters before the other events arrive.
-//
-// The consumer needs middleware.Dedup or DeadLetter, as each consumer of a router or a pipeline has. It stays healthy, keeps its
-// subscription and leaves its next messages unanswered. A broker that limits the time for an answer delivers them again. Kafka's
-// retention continues, so resume before it deletes the waiting records.
-//
-// The pause and its audit row are atomic. A dry run only checks. Pause returns ErrPaused if the consumer is paused already.
+// Pause pauses a consumer, with an audit row. A dry run only checks.
 func (s *Store) Pause(ctx context.Context, consumer string, by By, dryRun bool) error {
-	if err := s.setPaused(ctx, consumer, true, by, dryRun); err != nil {
-		return fmt.Errorf("inbox: pause consumer %q: %w", consumer, err)
-	}
-	return nil
+	return failed(fmt.Sprintf("pause consumer %q", consumer), s.setPaused(ctx, consumer, true, by, dryRun))
 }
 
-// Resume ends a pause. The waiting events are handled in order. It returns ErrNotPaused if the consumer is not paused.
+// Resume ends a pause.
 func (s *Store) Resume(ctx context.Context, consumer string, by By, dryRun bool) error {
-	if err := s.setPaused(ctx, consumer, false, by, dryRun); err != nil {
-		return fmt.Errorf("inbox: resume consumer %q: %w", consumer, err)
-	}
-	return nil
+	return failed(fmt.Sprintf("resume consumer %q", consumer), s.setPaused(ctx, consumer, false, by, dryRun))
 }
 
-// setPaused pauses or resumes a consumer. It returns ErrPaused or ErrNotPaused if the consumer is in that state already.
+// setPaused returns ErrPaused or ErrNotPaused if the consumer is in that state already.
 func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by By, dryRun bool) error {
-	if err := errors.Join(roster.ValidateConsumer(consumer), ValidateBy(by)); err != nil {
+	if err := ValidateBy(by); err != nil {
 		return err
 	}
 	statement, errAlready := resumeSQL, ErrNotPaused
@@ -90,11 +74,8 @@ func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by 
 // Pauses lists the paused consumers, ordered by name.
 func (s *Store) Pauses(ctx context.Context) ([]Pause, error) {
 	all, err := postgres.Collect(ctx, s.db, func(p *Pause) []any { return []any{&p.Consumer, &p.By.Actor, &p.By.Reason, &p.Since} }, s.SQL(pausesSQL))
-	if err != nil {
-		return nil, fmt.Errorf("inbox: pauses: %w", err)
-	}
 	for n := range all {
 		all[n].Since = all[n].Since.UTC()
 	}
-	return all, nil
+	return all, failed("pauses", err)
 }

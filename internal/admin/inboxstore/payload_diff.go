@@ -85,14 +85,9 @@ func compareJSON(d *PayloadDiff, path jsontext.Pointer, before, after any) {
 
 // fieldNames returns the names that occur in either object, sorted.
 func fieldNames(old, changed map[string]any) []string {
-	names := map[string]bool{}
-	for name := range old {
-		names[name] = true
-	}
-	for name := range changed {
-		names[name] = true
-	}
-	return slices.Sorted(maps.Keys(names))
+	both := maps.Clone(old)
+	maps.Copy(both, changed)
+	return slices.Sorted(maps.Keys(both))
 }
 
 func field(object map[string]any, name string) any {

@@ -1,6 +1,6 @@
 package inboxstore
 
-// A refill copies events into a consumer's inbox, for example because the consumer has missed them. Package ledger finds the
+// A refill copies events into a consumer's inbox, for example because the consumer has missed them. Package admin finds the
 // events. This file stores them as parked or blocked, so that a Subscriber delivers them. refill_transaction.go has the
 // steps.
 //
@@ -15,12 +15,9 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"errors"
-	"fmt"
 	"strings"
 	"time"
 
-	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -53,87 +50,85 @@ var (
 // unskipSQL deletes the rows of skipped events, so that refill.sql stores these events.
 const unskipSQL = `select count(*) from {{schema}}.unskip($1::text, $2::text[])`
 
-// Refill puts an event that its consumer never received into the inbox, and a Subscriber emits it like a parked event. Deliveries
-// with the same record key wait behind it. Refilled events of one key are handled in the order of place, even if other events
-// arrive between the calls.
-//
-// The first event of a key waits until hold has passed or you call ReleaseRefilled. That gives you time to refill the key's other
-// events.
-//
-// The outcome is Parked, Blocked, or Duplicate if the event has a row already. See Bury for ctx and errors.
-func (s *Store) Refill(ctx context.Context, e inbox.Event, place int64, hold time.Duration) (inbox.Outcome, error) {
-	return s.refillOne(ctx, e, place, hold, replaced{})
+// Batch is the events of one consumer and topic that one call refills.
+type Batch struct {
+	Consumer, Topic string
+	Events          []inbox.Event
+	Places          []int64       // one for each event
+	Hold            time.Duration // how long the first event of a key waits, unless the key is complete
+	Complete        [][]byte      // the record keys whose events are now all refilled
+
+	// Without one of these two, an event that has a row is not refilled.
+	Skipped bool // also replace the rows that say that an event was skipped
+	Handled bool // refill only the events that took effect from Since to before Until, which must be in the past
+
+	Since, Until time.Time
 }
 
-// refillOne refills one event through Settle, which can also store an event that the database's encoding refuses. old says which
-// existing row is replaced: that of a skipped or of a handled event. The zero value replaces none.
-func (s *Store) refillOne(ctx context.Context, e inbox.Event, place int64, hold time.Duration, old replaced) (inbox.Outcome, error) {
-	return s.Settle(ctx, e, "refill", func(tx *sql.Tx, e inbox.Event) (inbox.Outcome, error) {
-		r := refilling{
-			Store: s, consumer: e.Consumer, topic: e.Delivery.Topic, events: []inbox.Event{e}, places: []int64{place},
-			hold: hold, holdKeyless: true, replaced: old,
+// Refill puts events into their consumer's inbox, in one transaction, and a Subscriber emits them like parked events. Deliveries with
+// the same record key wait behind them. An event without a key is due at once, except with Handled: such events are then held and
+// ordered like those of one key. Refill returns how many events it has added. See Bury for ctx and errors.
+func (s *Store) Refill(ctx context.Context, batch Batch) (added int, err error) {
+	r := refilling{Store: s, Batch: batch}
+	for repeats := 0; ; repeats++ {
+		err = inbox.ShortTx.Run(ctx, s.db, func(tx *sql.Tx) error { return r.run(ctx, tx) })
+		// A deadlock is expected now and then, because a consumer that handles one of the keys takes its locks in another order.
+		mayRepeat := err != nil && failure.LostRace(err) && repeats < inbox.MaxRepeats
+		if !mayRepeat || !inbox.PauseBeforeRepeat(ctx, repeats) {
+			break
 		}
-		err := inbox.ShortTx.Apply(ctx, tx) // Settle's transaction has no time limits yet
-		if err == nil {
-			err = r.run(ctx, tx)
-		}
-		switch {
-		case err != nil:
-			return 0, failure.Infrastructure("refill", err)
-		case r.stored[e.ID] == inbox.StateParked:
-			return inbox.Parked, nil
-		case r.stored[e.ID] == inbox.StateBlocked:
-			return inbox.Blocked, nil
-		}
-		return inbox.Duplicate, nil
-	})
-}
-
-// RefillAll does what Refill does for many events of a consumer and a topic, in one transaction. places has the place of each event. An
-// event without a key is due at once. complete lists the record keys whose events are now all refilled, and RefillAll ends their
-// holds. It returns how many events it has added, which leaves out those that had a row.
-func (s *Store) RefillAll(ctx context.Context, consumer, topic string, events []inbox.Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
-	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete}
-	return r.runWithRetries(ctx)
-}
-
-// RefillSkipped does what RefillAll does, and also replaces the rows that say that an event was skipped.
-func (s *Store) RefillSkipped(ctx context.Context, consumer, topic string, events []inbox.Event, places []int64, hold time.Duration, complete [][]byte) (added int, err error) {
-	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete, skipped: true}
-	return r.runWithRetries(ctx)
-}
-
-// ReleaseRefilled ends the hold that Refill put on a record key, or on all keys if key is nil. A key without a hold is not
-// changed.
-func (s *Store) ReleaseRefilled(ctx context.Context, consumer, topic string, key []byte) error {
-	e := inbox.Event{Delivery: event.Delivery{Key: key}}
-	keyHash := postgres.Nullable(e.KeyHash()) // null stands for all keys
-	if _, err := postgres.Exec(ctx, s.db, s.SQL(refillReleaseSQL), consumer, topic, keyHash); err != nil {
-		return fmt.Errorf("inbox: release: %w", err)
 	}
-	return nil
+	switch {
+	case err == nil:
+		return len(r.stored), nil
+	case postgres.Unencodable(err) && len(batch.Events) > 0:
+		return s.refillOneByOne(ctx, batch)
+	}
+	return 0, failure.Infrastructure("refill", err)
 }
 
-// HoldRefilled renews the holds that Refill put on a consumer's events of one topic. They end when hold has passed after this
-// call.
+// refillOneByOne refills each event in a transaction of its own, after the database's encoding has refused a character of one of them.
+// Settle can work around that.
+func (s *Store) refillOneByOne(ctx context.Context, batch Batch) (added int, err error) {
+	for i, e := range batch.Events {
+		e.Consumer, e.Delivery.Topic = batch.Consumer, batch.Topic
+		r := refilling{Store: s, Batch: batch}
+		_, err := s.Settle(ctx, e, "refill", func(tx *sql.Tx, e inbox.Event) (inbox.Outcome, error) {
+			r.Events, r.Places, r.Complete = []inbox.Event{e}, batch.Places[i:i+1], nil
+			err := inbox.ShortTx.Apply(ctx, tx) // Settle's transaction has no time limits yet
+			if err == nil {
+				err = r.run(ctx, tx)
+			}
+			if err != nil {
+				return 0, failure.Infrastructure("refill", err)
+			}
+			return inbox.Applied, nil
+		})
+		if err != nil {
+			return added, err
+		}
+		added += len(r.stored)
+	}
+	_, err = s.Refill(ctx, Batch{Consumer: batch.Consumer, Topic: batch.Topic, Hold: batch.Hold, Complete: batch.Complete}) // only ends the holds
+	return added, err
+}
+
+// ReleaseRefilled ends the holds on all keys of a consumer and a topic.
+func (s *Store) ReleaseRefilled(ctx context.Context, consumer, topic string) error {
+	_, err := postgres.Exec(ctx, s.db, s.SQL(refillReleaseSQL), consumer, topic)
+	return failed("release", err)
+}
+
+// HoldRefilled renews the holds on a consumer's events of one topic. They end when hold has passed after this call.
 func (s *Store) HoldRefilled(ctx context.Context, consumer, topic string, hold time.Duration) error {
-	if _, err := postgres.Exec(ctx, s.db, s.SQL(refillRenewSQL), consumer, topic, hold.Milliseconds()); err != nil {
-		return fmt.Errorf("inbox: hold: %w", err)
-	}
-	return nil
+	_, err := postgres.Exec(ctx, s.db, s.SQL(refillRenewSQL), consumer, topic, hold.Milliseconds())
+	return failed("hold", err)
 }
 
-// RefillWaiting counts a consumer's parked and blocked events of one topic, up to limit. It omits keys that Refill still holds.
-// The limit must be positive.
+// RefillWaiting counts a consumer's parked and blocked events of one topic, up to limit. It omits keys that are still held.
 func (s *Store) RefillWaiting(ctx context.Context, consumer, topic string, limit int) (n int, err error) {
-	if limit < 1 {
-		return 0, errors.New("inbox: waiting: the limit is not above 0")
-	}
 	err = inbox.ShortTx.Run(ctx, s.db, func(tx *sql.Tx) error {
 		return tx.QueryRowContext(ctx, s.SQL(refillWaitingSQL), consumer, topic, limit).Scan(&n)
 	})
-	if err != nil {
-		return 0, fmt.Errorf("inbox: waiting: %w", err)
-	}
-	return n, nil
+	return n, failed("waiting", err)
 }

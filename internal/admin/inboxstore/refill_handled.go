@@ -19,33 +19,21 @@ const reopenSQL = `select id, handled_at from {{schema}}.reopen_handled($1::text
 // handledBeforeSQL returns when an event took effect before it was refilled, or null.
 const handledBeforeSQL = `select (select handled_before from {{schema}}.inbox i where consumer = (select $1::text) and event_id = $2::text)`
 
-// period is the time from since up to, but not including, until.
-type period struct{ since, until time.Time }
-
-// RefillHandled does what RefillAll does, but only for the events that took effect at since or later, and before until. It replaces their
-// rows. The time until must be in the past. The events without a key are held and ordered like those of one key.
-func (s *Store) RefillHandled(ctx context.Context, consumer, topic string, events []inbox.Event, places []int64, hold time.Duration, complete [][]byte,
-	since, until time.Time) (added int, err error) {
-	r := refilling{Store: s, consumer: consumer, topic: topic, events: events, places: places, hold: hold, complete: complete}
-	r.handled = &period{since, until}
-	return r.runWithRetries(ctx)
-}
-
 // keyHashOf returns the hash of the key under which a refilled event waits, or nil if it needs no order. A refill of handled events
 // keeps those without a key in order too. So it uses WaitHash, which gives them all the hash of one placeholder key.
 func (r *refilling) keyHashOf(e inbox.Event) []byte {
-	if r.handled != nil { // this is a refill of handled events
+	if r.Handled {
 		return e.WaitHash()
 	}
 	return e.KeyHash()
 }
 
-// reopen deletes the inbox rows of the events that took effect in the period r.handled. It returns only those events, with
+// reopen deletes the inbox rows of the events that took effect in the batch's period. It returns only those events, with
 // HandledBefore set. Any other event has changed since the refill was planned: another refill has taken it, or it was erased or
 // deleted by retention.
 func (r *refilling) reopen(ctx context.Context, tx *sql.Tx, rows []refillRow) ([]refillRow, error) {
 	times := make(map[string]time.Time, len(rows)) // when each event took effect, if its row was deleted
-	args := []any{r.consumer, r.topic, idsOf(rows), r.handled.since, r.handled.until}
+	args := []any{r.Consumer, r.Topic, idsOf(rows), r.Since, r.Until}
 	err := postgres.Each(ctx, tx, r.SQL(reopenSQL), args, func(scan postgres.Scan) error {
 		var id string
 		var at time.Time

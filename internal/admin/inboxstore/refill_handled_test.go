@@ -23,7 +23,7 @@ func refillHandled(t *testing.T, store *inboxstore.Store, db *sql.DB, hold time.
 		places[i] = int64(i)
 	}
 	now := testkit.Scan[time.Time](t, db, "select millrace.clock()")
-	added, err := store.RefillHandled(t.Context(), "projection", "orders", events, places, hold, nil, time.Time{}, now)
+	added, err := store.Refill(t.Context(), inboxstore.Batch{Consumer: "projection", Topic: "orders", Events: events, Places: places, Hold: hold, Handled: true, Until: now})
 	require.NoError(t, err)
 	return added
 }

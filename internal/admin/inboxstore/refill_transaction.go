@@ -1,10 +1,6 @@
 package inboxstore
 
-// This file has the transaction that stores refilled events. refilling.run shows its steps.
-//
-// Each event has a place, its number in the order of the refill. A later transaction may bring an event with an earlier place, so
-// the first event of a key is held: it becomes due only after a delay. The hold ends early when the caller says that the key is
-// complete.
+// This file has the transaction that stores refilled events. refilling.run shows its steps, and refill.go defines the terms.
 
 import (
 	"cmp"
@@ -13,7 +9,6 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -21,51 +16,16 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
-	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-// runWithRetries runs the refill in a transaction of its own, and returns how many events it has added.
-func (r *refilling) runWithRetries(ctx context.Context) (added int, err error) {
-	if len(r.places) != len(r.events) {
-		return 0, fmt.Errorf("inbox: refill: %d places for %d events", len(r.places), len(r.events))
-	}
-	for repeats := 0; ; repeats++ {
-		err = inbox.ShortTx.Run(ctx, r.db, func(tx *sql.Tx) error { return r.run(ctx, tx) })
-		// A deadlock is expected now and then, because a consumer that handles one of the keys takes its locks in another order.
-		mayRepeat := err != nil && failure.LostRace(err) && repeats < inbox.MaxRepeats
-		if !mayRepeat || !inbox.PauseBeforeRepeat(ctx, repeats) {
-			break
-		}
-	}
-	switch {
-	case err == nil:
-		return len(r.stored), nil
-	case postgres.Unencodable(err) && len(r.events) > 0:
-		return r.oneByOne(ctx)
-	}
-	return 0, failure.Infrastructure("refill", err)
-}
-
-// refilling is one transaction that refills events of one consumer and topic.
+// refilling is the transaction of one Batch.
 type refilling struct {
 	*Store
-	consumer, topic string
-	events          []inbox.Event
-	places          []int64       // one for each event
-	hold            time.Duration // how long the first event of a key waits, unless the key is complete
-	holdKeyless     bool          // an event without a key waits that long too
-	complete        [][]byte      // the record keys whose holds end
-	replaced
+	Batch
 
 	stored map[string]string // the result: the states of the added events, by id
-}
-
-// replaced says which existing rows a refill replaces. With the zero value, an event that has a row is not refilled.
-type replaced struct {
-	skipped bool    // the rows of events that were skipped for lack of a route
-	handled *period // the rows of events that took effect in this period; may be nil
 }
 
 // refillRow is an event in the JSON list that refill.sql takes.
@@ -82,7 +42,6 @@ type refillRow struct {
 	Place     int64           `json:"place"`
 	Free      bool            `json:"free"`  // no event of its key was waiting before this transaction
 	First     bool            `json:"first"` // it is the first event of a free key, so it is parked and not blocked
-	Held      bool            `json:"held"`  // if it is parked, it is due only after the hold
 
 	HandledBefore time.Time `json:"handled_before,omitzero"`
 }
@@ -95,11 +54,11 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 	}
 	hashes, complete := r.keyHashes(rows)
 	// Lock the keys, so that no consumer parks or releases one of their events meanwhile. A key is free if it had no row yet.
-	free, err := postgres.Collect(ctx, tx, func(hash *string) []any { return []any{hash} }, r.SQL(refillKeysSQL), r.consumer, r.topic, hashes)
+	free, err := postgres.Collect(ctx, tx, func(hash *string) []any { return []any{hash} }, r.SQL(refillKeysSQL), r.Consumer, r.Topic, hashes)
 	if err != nil {
 		return err
 	}
-	if r.handled != nil { // delete the rows of the handled events, and keep only those events
+	if r.Handled { // delete the rows of the handled events, and keep only those events
 		if rows, err = r.reopen(ctx, tx, rows); err != nil {
 			return err
 		}
@@ -112,16 +71,16 @@ func (r *refilling) run(ctx context.Context, tx *sql.Tx) error {
 		return err
 	}
 	// A key may have a new earliest event now. Make that one its parked event, and end the holds of the complete keys.
-	_, err = tx.ExecContext(ctx, r.SQL(refillFirstSQL), r.consumer, r.topic, r.hold.Milliseconds(), hashes, complete)
+	_, err = tx.ExecContext(ctx, r.SQL(refillFirstSQL), r.Consumer, r.Topic, r.Hold.Milliseconds(), hashes, complete)
 	return err
 }
 
 // rows returns the events in the order of their places.
 func (r *refilling) rows() ([]refillRow, error) {
-	rows := make([]refillRow, len(r.events))
-	for i, e := range r.events {
-		e.Consumer = r.consumer
-		e.HandledAgain = r.handled != nil // the stored headers then tell the handler that this is a second run
+	rows := make([]refillRow, len(r.Events))
+	for i, e := range r.Events {
+		e.Consumer = r.Consumer
+		e.HandledAgain = r.Handled // the stored headers then tell the handler that this is a second run
 		headers, err := e.StoredHeaders()
 		if err := errors.Join(err, e.Validate()); err != nil {
 			return nil, err
@@ -130,14 +89,13 @@ func (r *refilling) rows() ([]refillRow, error) {
 		hash := sha256.Sum256(e.Payload)
 		rows[i] = refillRow{
 			ID: e.ID, Partition: at[1], Offset: at[2], Time: at[3], Hash: hash[:], Key: e.Delivery.Key, Payload: e.Payload, Headers: headers,
-			KeyHash: r.keyHashOf(e), Place: r.places[i],
+			KeyHash: r.keyHashOf(e), Place: r.Places[i],
 		}
 		// To keep events without a key in order, the caller can give them the placeholder key NoKey. Only its hash is stored, so the
 		// handler still sees no key.
 		if string(e.Delivery.Key) == columns.NoKey {
 			rows[i].Key = nil
 		}
-		rows[i].Held = rows[i].KeyHash != nil || r.holdKeyless
 	}
 	slices.SortStableFunc(rows, func(a, b refillRow) int { return cmp.Compare(a.Place, b.Place) })
 	return rows, nil
@@ -155,7 +113,7 @@ func (r *refilling) keyHashes(rows []refillRow) (hashes pq.ByteaArray, complete 
 			complete = append(complete, isComplete)
 		}
 	}
-	for _, key := range r.complete {
+	for _, key := range r.Complete {
 		list(inbox.Event{Delivery: event.Delivery{Key: key}}.KeyHash(), true)
 	}
 	for _, row := range rows {
@@ -194,15 +152,15 @@ func (r *refilling) insert(ctx context.Context, tx *sql.Tx, rows []refillRow) er
 	}
 	statement := refillSQL
 	switch {
-	case r.handled != nil:
+	case r.Handled:
 		statement = refillHandledSQL
-	case r.skipped:
-		if _, err := tx.ExecContext(ctx, r.SQL(unskipSQL), r.consumer, idsOf(rows)); err != nil {
+	case r.Skipped:
+		if _, err := tx.ExecContext(ctx, r.SQL(unskipSQL), r.Consumer, idsOf(rows)); err != nil {
 			return err
 		}
 	}
 	r.stored = make(map[string]string, len(rows))
-	args := []any{r.consumer, r.topic, r.hold.Milliseconds(), string(document)}
+	args := []any{r.Consumer, r.Topic, r.Hold.Milliseconds(), string(document)}
 	return postgres.Each(ctx, tx, r.SQL(statement), args, func(scan postgres.Scan) error {
 		var id, state string
 		err := scan(&id, &state)
@@ -233,28 +191,6 @@ func (r *refilling) move(ctx context.Context, tx *sql.Tx, rows []refillRow) erro
 	if len(ids) == 0 {
 		return nil
 	}
-	_, err := tx.ExecContext(ctx, r.SQL(refillMoveSQL), r.consumer, r.topic, ids, places)
+	_, err := tx.ExecContext(ctx, r.SQL(refillMoveSQL), r.Consumer, r.Topic, ids, places)
 	return err
-}
-
-// oneByOne refills each event in a transaction of its own, after the database's encoding has refused a character of one of them.
-// refillOne can work around that.
-func (r *refilling) oneByOne(ctx context.Context) (added int, err error) {
-	for i, e := range r.events {
-		e.Consumer = r.consumer
-		e.Delivery.Topic = r.topic
-		hold := r.hold
-		if r.keyHashOf(e) == nil { // refillOne would hold an event without a key, but RefillAll makes it due at once
-			hold = 0
-		}
-		outcome, err := r.refillOne(ctx, e, r.places[i], hold, r.replaced)
-		if err != nil {
-			return added, err
-		}
-		if outcome != inbox.Duplicate {
-			added++
-		}
-	}
-	_, err = r.RefillAll(ctx, r.consumer, r.topic, nil, nil, r.hold, r.complete) // only ends the holds of the complete keys
-	return added, err
 }

@@ -3,7 +3,7 @@ package inboxstore
 // A replay gives dead letters to their consumer again, by making their rows parked. Store.Replay does that for one event. For many
 // events, a replay is a job:
 //
-//   - This file has the request, and the previews that show an operator what the job would do.
+//   - This file has the previews that show an operator what the job would do.
 //   - replay_job.go stores the job with its list of events, and reports its progress.
 //   - replayer.go finds jobs and takes their leases. replay_run.go works through one job.
 
@@ -12,79 +12,25 @@ import (
 	"context"
 	_ "embed"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-const (
-	// DefaultMaxReplays is the default of ReplayRequest.MaxReplays.
-	DefaultMaxReplays = 5
-)
-
-// ReplayRequest selects the events of a replay and sets its limits.
-// The public package's ReplayRequest explains the other fields.
-type ReplayRequest struct {
-	Selection
-
-	DedupWindow time.Duration
-	MaxReplays  int
-	Override    string
-
-	PerSecond     float64
-	MaxErrorRatio float64
-	MinResults    int
-
-	Expect *int
-	// ExpectDigest is the ReplayPlan.Digest of a plan that you have checked. If other events would be replayed now, even as many, nothing
-	// is replayed and the error is ErrUnexpectedCount. The default accepts any events.
-	ExpectDigest string
-}
-
-func (r *ReplayRequest) setDefaults() {
-	r.DedupWindow = cmp.Or(r.DedupWindow, DefaultDedupWindow)
-	r.MaxReplays = cmp.Or(r.MaxReplays, DefaultMaxReplays)
-	r.PerSecond = cmp.Or(r.PerSecond, 50)
-	r.MaxErrorRatio = cmp.Or(r.MaxErrorRatio, 0.5)
-	r.MinResults = cmp.Or(r.MinResults, 100)
-}
-
-// Validate returns an error that names every invalid field.
-func (r ReplayRequest) Validate() error {
-	errs := []error{r.Selection.Validate()}
-	if r.Filter.State != "" && r.Filter.State != inbox.StateDead {
-		errs = append(errs, errors.New("State must be empty or dead: only dead letters are replayed"))
-	}
-	errs = append(errs, inbox.NotNegative("DedupWindow", r.DedupWindow), inbox.NotNegative("MaxReplays", r.MaxReplays))
-	if !postgres.IsText(r.Override) {
-		errs = append(errs, errors.New("Override has a NUL byte or invalid UTF-8"))
-	}
-	// The next two ranges are negated as a whole, so that they refuse NaN too.
-	if !(r.PerSecond >= 0 && r.PerSecond <= 1e6) {
-		errs = append(errs, fmt.Errorf("PerSecond %g is not between 0 and 1000000", r.PerSecond))
-	}
-	if !(r.MaxErrorRatio >= 0 && r.MaxErrorRatio <= 1) {
-		errs = append(errs, fmt.Errorf("MaxErrorRatio %g is not between 0 and 1", r.MaxErrorRatio))
-	}
-	errs = append(errs, inbox.NotNegative("MinResults", r.MinResults))
-	return errors.Join(errs...)
-}
-
-// arguments returns $1 to $17 of replay_pick.sql. That file selects the events, and every preview appends its own query to it.
-func (r ReplayRequest) arguments() []any {
+// replayArguments returns $1 to $17 of replay_pick.sql. That file selects the events, and every preview appends its own query to it.
+func (s *Store) replayArguments(r admintype.ReplayRequest) []any {
 	ignoreLimits := r.Override != ""
-	return append(selectionArguments(r.Selection), r.DedupWindow.Milliseconds(), r.MaxReplays, ignoreLimits)
+	return append(selectionArguments(r.Selection), s.config.DedupWindow.Milliseconds(), s.config.MaxReplays, ignoreLimits)
 }
 
 // record returns the JSON form of the request that is stored with the replay.
-func (r ReplayRequest) record() (string, error) {
+func (s *Store) record(r admintype.ReplayRequest) (string, error) {
 	record := map[string]any{
-		"dedup_window_ms": r.DedupWindow.Milliseconds(), "max_replays": r.MaxReplays, "min_results": r.MinResults,
+		"dedup_window_ms": s.config.DedupWindow.Milliseconds(), "max_replays": s.config.MaxReplays, "min_results": cmp.Or(r.MinResults, 100),
 	}
 	for name, value := range map[string]string{
 		"consumer": r.Filter.Consumer, "topic": r.Filter.Topic, "event_id": r.Filter.EventID, "error_class": r.Filter.ErrorClass,
@@ -143,7 +89,7 @@ const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), 
 // ReplayPlan is what BeginReplay would do.
 type ReplayPlan struct {
 	Count   int           // events that would be replayed
-	Digest  string        // identifies those events, for ReplayRequest.ExpectDigest
+	Confirm string        // names those events, for BeginReplay
 	Parts   []ReplayPart  // counts of all selected events
 	Refused []ReplayEvent // the first 1000 events that would be skipped
 	Errors  []ErrorCount  // the last errors of the events that would be replayed
@@ -155,13 +101,10 @@ func (s *Store) previewSQL(query string) string {
 }
 
 // PlanReplay says what BeginReplay would do. Nothing is locked or written.
-func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPlan, error) {
-	request.setDefaults()
-	if err := request.Validate(); err != nil {
-		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
-	}
+func (s *Store) PlanReplay(ctx context.Context, request admintype.ReplayRequest) (ReplayPlan, error) {
 	var plan ReplayPlan
-	args := request.arguments()
+	var digest string
+	args := s.replayArguments(request)
 	// Each of the two statements reads every selected event, so they run at the same time.
 	var counting errgroup.Group
 	counting.Go(func() (err error) {
@@ -169,10 +112,10 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 		return err
 	})
 	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
-		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count, &plan.Digest}
+		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count, &digest}
 	}, s.previewSQL(replayPlanSQL), args...)
 	if err := cmp.Or(err, counting.Wait()); err != nil {
-		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
+		return ReplayPlan{}, failed("plan replay", err)
 	}
 	refused := 0
 	for _, part := range parts {
@@ -182,7 +125,7 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 			refused += part.Count
 		}
 	}
-	plan.Parts = parts
+	plan.Parts, plan.Confirm = parts, confirmation.Counted(int64(plan.Count), digest)
 	if refused == 0 {
 		return plan, nil
 	}
@@ -190,37 +133,31 @@ func (s *Store) PlanReplay(ctx context.Context, request ReplayRequest) (ReplayPl
 		e.Result = "skipped"
 		return []any{&e.Consumer, &e.EventID, &e.Detail}
 	}, s.previewSQL(replayRefusedSQL), args...)
-	if err != nil {
-		return ReplayPlan{}, fmt.Errorf("inbox: plan replay: %w", err)
-	}
-	return plan, nil
+	return plan, failed("plan replay", err)
+}
+
+// OvertakenEvent is a dead letter whose consumer has done a newer version of the same aggregate. Replaying it can overwrite newer data.
+type OvertakenEvent struct {
+	Consumer      string `json:"consumer"`
+	EventID       string `json:"event_id"`
+	AggregateType string `json:"aggregate_type"`
+	AggregateID   string `json:"aggregate_id"`
+	Version       int64  `json:"version"`
+	DoneVersion   int64  `json:"done_version"` // the newest version that took effect
 }
 
 // Overtaken returns the first 1000 overtaken events among those that a request would replay, and their total number. It reads the
 // versions from the outbox, so it needs an operator's rights and knows only events that are in this schema's outbox.
-func (s *Store) Overtaken(ctx context.Context, request ReplayRequest) (events []OvertakenEvent, total int, err error) {
-	request.setDefaults()
-	if err := request.Validate(); err != nil {
-		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
-	}
+func (s *Store) Overtaken(ctx context.Context, request admintype.ReplayRequest) (events []OvertakenEvent, total int, err error) {
 	events, err = postgres.Collect(ctx, s.db, func(e *OvertakenEvent) []any {
 		return []any{&e.Consumer, &e.EventID, &e.AggregateType, &e.AggregateID, &e.Version, &e.DoneVersion, &total}
-	}, s.previewSQL(replayOvertakenSQL), request.arguments()...)
-	if err != nil {
-		return nil, 0, fmt.Errorf("inbox: overtaken: %w", err)
-	}
-	return events, total, nil
+	}, s.previewSQL(replayOvertakenSQL), s.replayArguments(request)...)
+	return events, total, failed("overtaken", err)
 }
 
 // UnknownCalls counts the events that a request would replay although they have a call whose outcome is unknown. A replay makes that
 // call again with the same idempotency key, which the provider may have forgotten.
-func (s *Store) UnknownCalls(ctx context.Context, request ReplayRequest) (events int, err error) {
-	request.setDefaults()
-	if err = request.Validate(); err == nil {
-		err = postgres.QueryRow(ctx, s.db, s.previewSQL(replayCallsSQL), request.arguments()...).Scan(&events)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("inbox: unknown calls: %w", err)
-	}
-	return events, nil
+func (s *Store) UnknownCalls(ctx context.Context, request admintype.ReplayRequest) (events int, err error) {
+	err = postgres.QueryRow(ctx, s.db, s.previewSQL(replayCallsSQL), s.replayArguments(request)...).Scan(&events)
+	return events, failed("unknown calls", err)
 }

@@ -5,6 +5,7 @@ package inboxstore
 // it. An event's result goes from waiting to released, and then to done, failed or skipped.
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	_ "embed"
@@ -14,10 +15,10 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/base/sentinel"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 var (
@@ -33,53 +34,39 @@ var (
 	replayResumeSQL string
 )
 
-var (
-	// ErrUnexpectedCount means that the number of events differs from Expect. Nothing was changed.
-	ErrUnexpectedCount = sentinel.New(sentinel.UnexpectedCount, "unexpected number of events")
-	// ErrNotStopped means that a replay cannot be resumed: it is done, or it is running and no paused consumer blocks it.
-	ErrNotStopped = kind.Conflict.New("not stopped")
-)
+// ErrNotStopped means that a replay cannot be resumed: it is done, or it is running and no paused consumer blocks it.
+var ErrNotStopped = kind.Conflict.New("not stopped")
 
 // BeginReplay freezes a selection: it stores the list of the events that match now, in the order they failed. It releases nothing: a
 // Replayer does that. Events that may not be replayed get the result "skipped" and a reason. One transaction writes the replay, its
 // events and an audit row.
 //
-// BeginReplay returns ErrUnexpectedCount if request.Expect or ExpectDigest is not met, and ErrNotFound if the selection is empty.
-func (s *Store) BeginReplay(ctx context.Context, request ReplayRequest, by By) (ReplayJob, error) {
-	request.setDefaults()
-	if err := errors.Join(request.Validate(), ValidateBy(by)); err != nil {
-		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
-	}
-	record, err := request.record() // the request as JSON, for the job's row
-	if err != nil {
-		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
+// confirm is a ReplayPlan.Confirm, or confirmation.Any. BeginReplay returns ErrNotFound if the selection is empty.
+func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest, confirm string, by By) (ReplayJob, error) {
+	record, err := s.record(request)
+	if err := errors.Join(err, ValidateBy(by)); err != nil {
+		return ReplayJob{}, failed("begin replay", err)
 	}
 	id := uuid.Must(uuid.NewV7()).String()
+	perSecond, maxErrorRatio := cmp.Or(request.PerSecond, 50), cmp.Or(request.MaxErrorRatio, 0.5)
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		if _, err := tx.ExecContext(ctx, s.SQL(replayBeginSQL), id, record, by.Actor, by.Reason, request.Override,
-			request.PerSecond, request.MaxErrorRatio); err != nil {
+		if _, err := tx.ExecContext(ctx, s.SQL(replayBeginSQL), id, record, by.Actor, by.Reason, request.Override, perSecond, maxErrorRatio); err != nil {
 			return err
 		}
 		// The first part of the statement selects the dead letters, and the second stores them as the events of the job.
-		freeze := s.filtered(replayPickSQL+replayFreezeSQL, inbox.StateDead)
-		var picked, count int // the selected events, and those of them that are not refused
+		var picked, count int64 // the selected events, and those of them that are not refused
 		var digest string
-		row := tx.QueryRowContext(ctx, freeze, append(request.arguments(), id)...)
+		row := tx.QueryRowContext(ctx, s.previewSQL(replayFreezeSQL), append(s.replayArguments(request), id)...)
 		if err := row.Scan(&picked, &count, &digest); err != nil {
 			return err
 		}
-		switch {
-		case request.Expect != nil && *request.Expect != count:
-			return fmt.Errorf("%w: %d would be replayed, not %d", ErrUnexpectedCount, count, *request.Expect)
-		case request.ExpectDigest != "" && request.ExpectDigest != digest:
-			return fmt.Errorf("%w: other events would be replayed than were planned", ErrUnexpectedCount)
-		case picked == 0:
-			return ErrNotFound
+		if err := confirmation.Check(confirm, confirmation.Counted(count, digest)); err != nil || picked > 0 {
+			return err
 		}
-		return nil
+		return ErrNotFound
 	})
 	if err != nil {
-		return ReplayJob{}, fmt.Errorf("inbox: begin replay: %w", err)
+		return ReplayJob{}, failed("begin replay", err)
 	}
 	// Read the job even if ctx has ended. The replay exists now, and without its id the caller could not stop it.
 	ctx, cancel := postgres.Settling(ctx)
@@ -121,35 +108,23 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 	events, err := postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
 		return []any{&e.N, &e.Consumer, &e.EventID, &e.Result, &e.Detail, &e.At, &e.Waits, &e.Error}
 	}, s.SQL(replayResultsSQL), parsed.String(), after, limit)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: replay %s: %w", id, err)
-	}
-	return events, nil
+	return events, failed("replay "+id, err)
 }
 
 // ResumeReplay continues a replay that has stopped or waits for a consumer's pause, and frees its lease. The count of failures starts
-// again at zero. If maxErrorRatio is not nil, it replaces the limit. The errors are ErrNotFound and ErrNotStopped.
-func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio *float64, by By) error {
-	ratio := -1.0 // with a negative ratio, the statement keeps the present limit
-	if maxErrorRatio != nil {
-		ratio = *maxErrorRatio
-		if !(ratio >= 0 && ratio <= 1) { // this also refuses NaN
-			return fmt.Errorf("inbox: resume replay: the error ratio %g is not between 0 and 1", ratio)
-		}
-	}
-	if err := ValidateBy(by); err != nil {
-		return fmt.Errorf("inbox: resume replay: %w", err)
-	}
+// again at zero. A maxErrorRatio above 0 replaces the limit. The errors are ErrNotFound and ErrNotStopped.
+func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio float64, by By, dryRun bool) (ReplayJob, error) {
 	job, err := s.ReplayJob(ctx, id)
-	if err != nil {
-		return err
+	if err := errors.Join(err, ValidateBy(by)); err != nil || dryRun && job.State != "done" {
+		return job, err
 	}
-	n, err := postgres.Affected(postgres.Exec(ctx, s.db, s.SQL(replayResumeSQL), job.ID, by.Actor, by.Reason, ratio))
-	switch {
-	case err != nil:
-		return fmt.Errorf("inbox: resume replay: %w", err)
-	case n == 0:
-		return fmt.Errorf("inbox: resume replay %s: %w: it is %s", id, ErrNotStopped, job.State)
+	var resumed int64
+	if !dryRun {
+		resumed, err = postgres.Affected(postgres.Exec(ctx, s.db, s.SQL(replayResumeSQL), job.ID, by.Actor, by.Reason, maxErrorRatio))
 	}
-	return nil
+	if resumed == 0 {
+		return job, failed("resume replay "+id, cmp.Or(err, fmt.Errorf("%w: it is %s", ErrNotStopped, job.State)))
+	}
+	job.State, job.StopReason, job.StoppedBy = "running", "", ""
+	return job, nil
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -94,11 +96,12 @@ func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.
 	require.NoError(t, err)
 	require.Zero(t, plan.Count)
 	require.Equal(t, []string{inboxstore.RefusedTooOld, inboxstore.RefusedUnknown}, []string{plan.Refused[0].Detail, plan.Refused[1].Detail})
-	named.DedupWindow = 16 * 24 * time.Hour
-	plan, err = store.PlanReplay(t.Context(), named)
+	patient, err := inboxstore.NewStore(db, inboxstore.Config{DedupWindow: 16 * 24 * time.Hour})
+	require.NoError(t, err)
+	plan, err = patient.PlanReplay(t.Context(), named)
 	require.NoError(t, err)
 	require.Equal(t, 1, plan.Count)
-	named.DedupWindow, named.Override = 0, "its effect is looked at by hand"
+	named.Override = "its effect is looked at by hand"
 	job := begin(t, store, named)
 	require.Equal(t, []int{2, 1, 1}, []int{job.Total, job.Waiting, job.Skipped})
 	require.Equal(t, "its effect is looked at by hand", job.Override)
@@ -122,45 +125,38 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
 	buryMany(t, store, 2)
-	one := 1
-	for name, request := range map[string]inboxstore.ReplayRequest{
-		"PerSecond": {PerSecond: -1}, "MaxErrorRatio": {MaxErrorRatio: 1.1}, "DedupWindow": {DedupWindow: -1}, "MaxReplays": {MaxReplays: -1},
+	for name, request := range map[string]admintype.ReplayRequest{
+		"PerSecond": {PerSecond: -1}, "MaxErrorRatio": {MaxErrorRatio: 1.1},
 		"MinResults": {MinResults: -1}, "Override": {Override: "\x00"}, "Events": {Selection: inboxstore.Selection{Events: []inboxstore.Ref{}}},
-		"2 would be replayed, not 1": {Expect: &one},
 	} {
-		_, err := store.BeginReplay(t.Context(), request, operator)
-		require.ErrorContains(t, err, name)
+		require.ErrorContains(t, request.Validate(), name)
 	}
-	_, err := store.BeginReplay(t.Context(), inboxstore.ReplayRequest{Expect: &one}, operator)
-	require.ErrorIs(t, err, inboxstore.ErrUnexpectedCount)
-	_, err = store.BeginReplay(t.Context(), inboxstore.ReplayRequest{}, inboxstore.By{})
+	_, err := store.BeginReplay(t.Context(), admintype.ReplayRequest{}, confirmation.Of("another"), operator)
+	require.ErrorContains(t, err, "2 would change, not 1")
+	require.ErrorIs(t, err, confirmation.ErrChanged)
+	_, err = store.BeginReplay(t.Context(), admintype.ReplayRequest{}, confirmation.Any, inboxstore.By{})
 	require.ErrorContains(t, err, "Reason")
-	nothing := inboxstore.ReplayRequest{Filter: inboxstore.Filter{Topic: "absent"}}
-	_, err = store.BeginReplay(t.Context(), nothing, operator)
+	nothing := admintype.ReplayRequest{Filter: inboxstore.Filter{Topic: "absent"}}
+	_, err = store.BeginReplay(t.Context(), nothing, confirmation.Any, operator)
 	require.ErrorIs(t, err, inboxstore.ErrNotFound)
-	nothing.Expect = &one
-	_, err = store.BeginReplay(t.Context(), nothing, operator)
-	require.ErrorIs(t, err, inboxstore.ErrUnexpectedCount)
+	_, err = store.BeginReplay(t.Context(), nothing, confirmation.Of("another"), operator)
+	require.ErrorIs(t, err, confirmation.ErrChanged)
 	for _, id := range []string{"", "nonsense", uuid.NewString()} {
 		_, err = store.ReplayJob(t.Context(), id)
 		require.ErrorIs(t, err, inboxstore.ErrNotFound)
 	}
 	require.Zero(t, testkit.Scan[int](t, db, "select (select count(*) from millrace.replay) + (select count(*) from millrace.audit)"))
-	_, err = inboxstore.NewReplayer(nil, inboxstore.ReplayerConfig{PollInterval: -1, MaxInFlight: -1, Lease: -1, SearchInterval: -1}, nil)
-	for _, field := range []string{"PollInterval", "MaxInFlight", "Lease", "SearchInterval"} {
-		require.ErrorContains(t, err, field)
-	}
 }
 
 func TestAReplayOfAPlanIsRefusedIfAsManyOtherEventsMatch(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
 	bury(t, store, paid("seen"))
-	plan, err := store.PlanReplay(t.Context(), inboxstore.ReplayRequest{})
+	plan, err := store.PlanReplay(t.Context(), admintype.ReplayRequest{})
 	require.NoError(t, err)
 	_, err = store.Discard(t.Context(), inboxstore.Operation{}, operator)
 	require.NoError(t, err)
 	bury(t, store, paid("unseen"))
-	_, err = store.BeginReplay(t.Context(), inboxstore.ReplayRequest{Expect: &plan.Count, ExpectDigest: plan.Digest}, operator)
-	require.ErrorIs(t, err, inboxstore.ErrUnexpectedCount)
+	_, err = store.BeginReplay(t.Context(), admintype.ReplayRequest{}, plan.Confirm, operator)
+	require.ErrorIs(t, err, confirmation.ErrChanged)
 }

@@ -15,12 +15,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/internal/base/finite"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/inbox"
-	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
@@ -45,45 +42,32 @@ var (
 )
 
 // Replayer drives replays: it releases their events to the consumers' Subscribers and records each result. A lease in the database
-// gives each replay to one process at a time. The public package's Replayer states the contract.
+// gives each replay to one process at a time.
 type Replayer struct {
 	store  *Store
 	config ReplayerConfig
-	logger watermill.LoggerAdapter
-	loop   *loop.Loop
 }
 
-// NewReplayer returns a Replayer that uses db and never closes it. A nil logger logs nothing.
-func NewReplayer(db *sql.DB, config ReplayerConfig, logger watermill.LoggerAdapter) (*Replayer, error) {
-	if err := config.Validate(); err != nil {
-		return nil, fmt.Errorf("inbox: replayer: %w", err)
-	}
-	config.setDefaults()
-	store, err := NewStore(db, Config{Schema: config.Schema})
-	if err != nil {
-		return nil, err
-	}
-	if logger == nil {
-		logger = watermill.NopLogger{}
-	}
-	return &Replayer{store: store, config: config, logger: logger, loop: loop.New()}, nil
+// ReplayerConfig sets the pace of a Replayer. The zero value is ready for production.
+type ReplayerConfig struct {
+	MaxInFlight    int           // see admin.Config
+	PollInterval   time.Duration // between two looks for results
+	SearchInterval time.Duration // between two looks for replays that no process drives
+	Lease          time.Duration // how long a replay waits after its process has died
 }
 
-// Run drives every replay whose lease is free, until ctx ends or Close is called. It keeps trying during a database outage.
-func (r *Replayer) Run(ctx context.Context) { r.loop.Run(ctx, r.run) }
-
-// Running returns a channel that is closed once Run has started.
-func (r *Replayer) Running() chan struct{} { return r.loop.Running() }
-
-// Close stops Run and waits for it. Run gives its leases back, so other processes can continue at once. Close does not stop your
-// own calls of Drive: cancel their context. You can call Close more than once. After Close, Run does nothing.
-func (r *Replayer) Close() error {
-	r.loop.Close()
-	return nil
+// Replayer returns a Replayer for the store's replays.
+func (s *Store) Replayer(c ReplayerConfig) *Replayer {
+	c.PollInterval = cmp.Or(c.PollInterval, 200*time.Millisecond)
+	c.MaxInFlight = cmp.Or(c.MaxInFlight, 100)
+	c.Lease = cmp.Or(c.Lease, 30*time.Second)
+	c.SearchInterval = cmp.Or(c.SearchInterval, 5*time.Second)
+	return &Replayer{store: s, config: c}
 }
 
-// run searches for replays with a free lease once per SearchInterval, and drives each on a goroutine of its own.
-func (r *Replayer) run(ctx context.Context) {
+// Run drives every replay whose lease is free, each on a goroutine of its own. It keeps trying during a database outage. When ctx ends,
+// it gives its leases back and returns, so other processes can continue at once.
+func (r *Replayer) Run(ctx context.Context, logger watermill.LoggerAdapter) {
 	var (
 		driving sync.WaitGroup
 		mu      sync.Mutex
@@ -101,7 +85,7 @@ func (r *Replayer) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		failing.Note(r.logger, replaysUnreadable, err)
+		failing.Note(logger, replaysUnreadable, err)
 		for _, id := range ids {
 			mu.Lock()
 			if driven[id] || len(driven) >= maxDriven {
@@ -111,7 +95,7 @@ func (r *Replayer) run(ctx context.Context) {
 			driven[id] = true
 			mu.Unlock()
 			driving.Go(func() {
-				r.driveAndLog(ctx, id)
+				r.driveAndLog(ctx, id, logger)
 				mu.Lock()
 				delete(driven, id)
 				mu.Unlock()
@@ -126,20 +110,20 @@ func (r *Replayer) run(ctx context.Context) {
 }
 
 // driveAndLog drives one replay for Run. It logs the result, because no caller receives it.
-func (r *Replayer) driveAndLog(ctx context.Context, id string) {
+func (r *Replayer) driveAndLog(ctx context.Context, id string, logger watermill.LoggerAdapter) {
 	fields := watermill.LogFields{"replay_id": id}
-	r.logger.Info("Replay is taken up", fields)
+	logger.Info("Replay is taken up", fields)
 	job, err := r.Drive(ctx, id)
 	switch {
 	case ctx.Err() != nil, errors.Is(err, ErrReplayHeld): // another process continues the replay
 	case job.StoppedBy != "":
-		r.logger.Info("Replay is ended by an operator", fields.Add(watermill.LogFields{"actor": job.StoppedBy, "state": job.State}))
+		logger.Info("Replay is ended by an operator", fields.Add(watermill.LogFields{"actor": job.StoppedBy, "state": job.State}))
 	case errors.Is(err, ErrReplayStopped):
-		r.logger.Error("Replay has stopped", err, fields)
+		logger.Error("Replay has stopped", err, fields)
 	case err != nil:
-		r.logger.Error("Replay is interrupted and will be taken up again", err, fields)
+		logger.Error("Replay is interrupted and will be taken up again", err, fields)
 	default:
-		r.logger.Info("Replay is done", fields.Add(watermill.LogFields{
+		logger.Info("Replay is done", fields.Add(watermill.LogFields{
 			"replayed": job.Done, "failed": job.Failed, "skipped": job.Skipped,
 		}))
 	}
@@ -151,7 +135,7 @@ func (r *Replayer) driveAndLog(ctx context.Context, id string) {
 // still handle the events that were released.
 //
 // Drive returns ErrNotFound for an unknown id, and ErrReplayHeld while another process drives the replay. It returns
-// ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier. Package job stops and cancels.
+// ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier.
 func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
 	// A replay may take hours, so it has no time limit. Attend ends it only if the database stops answering.
 	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
@@ -181,10 +165,7 @@ func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, erro
 	if err == nil && job.State == "stopped" {
 		err = fmt.Errorf("%w: %s", ErrReplayStopped, job.StopReason)
 	}
-	if err != nil {
-		return job, fmt.Errorf("inbox: replay %s: %w", job.ID, err)
-	}
-	return job, nil
+	return job, failed("replay "+job.ID, err)
 }
 
 // drive takes the lease, drives the replay and gives the lease back.
@@ -215,31 +196,6 @@ func (r *Replayer) drive(ctx context.Context, id string) error {
 		endErr = ErrReplayHeld
 	}
 	return errors.Join(err, endErr)
-}
-
-// ReplayerConfig configures a Replayer. The zero value is ready for production.
-// The public package's ReplayerConfig explains the fields.
-type ReplayerConfig struct {
-	Schema         string
-	PollInterval   time.Duration
-	MaxInFlight    int
-	Lease          time.Duration
-	SearchInterval time.Duration
-}
-
-func (c *ReplayerConfig) setDefaults() {
-	finite.Times(&c.PollInterval, &c.Lease)
-	c.PollInterval = cmp.Or(c.PollInterval, 200*time.Millisecond)
-	c.MaxInFlight = cmp.Or(c.MaxInFlight, 100)
-	c.Lease = cmp.Or(c.Lease, 30*time.Second)
-	c.SearchInterval = cmp.Or(c.SearchInterval, 5*time.Second)
-}
-
-// Validate returns an error that names every invalid field.
-func (c ReplayerConfig) Validate() error {
-	return errors.Join(inbox.Config{Schema: c.Schema}.Validate(),
-		inbox.NotNegative("PollInterval", c.PollInterval), inbox.NotNegative("MaxInFlight", c.MaxInFlight),
-		inbox.NotNegative("Lease", c.Lease), inbox.NotNegative("SearchInterval", c.SearchInterval))
 }
 
 var replaysUnreadable = outage.Lines{

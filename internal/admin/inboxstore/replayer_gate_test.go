@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
@@ -79,8 +80,10 @@ func TestAReplayStopsWhenTooManyFailAndGoesOnWhenItIsResumed(t *testing.T) {
 	_, err = replayer.Drive(t.Context(), job.ID)
 	require.ErrorIs(t, err, inboxstore.ErrReplayStopped)
 	consumer.set(false)
-	require.NoError(t, store.ResumeReplay(t.Context(), job.ID, nil, operator))
-	require.ErrorIs(t, store.ResumeReplay(t.Context(), job.ID, nil, operator), inboxstore.ErrNotStopped)
+	_, err = store.ResumeReplay(t.Context(), job.ID, 0, operator, false)
+	require.NoError(t, err)
+	_, err = store.ResumeReplay(t.Context(), job.ID, 0, operator, false)
+	require.ErrorIs(t, err, inboxstore.ErrNotStopped)
 	failed := job.Failed
 	job, err = replayer.Drive(t.Context(), job.ID)
 	require.NoError(t, err)
@@ -130,7 +133,7 @@ func TestADriverThatDiesIsFollowedByAnotherAndEveryEventIsReleasedOnce(t *testin
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var running sync.WaitGroup
-			running.Go(func() { other.Run(ctx) })
+			running.Go(func() { other.Run(ctx, watermill.NopLogger{}) })
 			testkit.Eventually(t, func() bool {
 				report, err = store.ReplayJob(t.Context(), job.ID)
 				require.NoError(t, err)

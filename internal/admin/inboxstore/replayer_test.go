@@ -9,12 +9,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/inbox"
+	"github.com/millrace-go/millrace/internal/process/loop"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -73,9 +77,9 @@ func (p *projection) consume(t *testing.T, db *sql.DB) {
 func newReplayer(t *testing.T, db *sql.DB, config inboxstore.ReplayerConfig) *inboxstore.Replayer {
 	t.Helper()
 	config.PollInterval = 10 * time.Millisecond
-	replayer, err := inboxstore.NewReplayer(db, config, nil)
+	store, err := inboxstore.NewStore(db, inboxstore.Config{})
 	require.NoError(t, err)
-	return replayer
+	return store.Replayer(config)
 }
 
 // buryMany buries n events of five keys, and returns their ids in order.
@@ -101,13 +105,13 @@ func byKey(ids []string) [5][]string {
 	return keys
 }
 
-var fast = inboxstore.ReplayRequest{
+var fast = admintype.ReplayRequest{
 	Filter: inboxstore.Filter{Consumer: "projection"}, PerSecond: 10_000, MaxErrorRatio: 1,
 }
 
-func begin(t *testing.T, store *inboxstore.Store, request inboxstore.ReplayRequest) inboxstore.ReplayJob {
+func begin(t *testing.T, store *inboxstore.Store, request admintype.ReplayRequest) inboxstore.ReplayJob {
 	t.Helper()
-	job, err := store.BeginReplay(t.Context(), request, operator)
+	job, err := store.BeginReplay(t.Context(), request, confirmation.Any, operator)
 	require.NoError(t, err)
 	return job
 }
@@ -310,7 +314,22 @@ func TestAReplayerThatIsStoppedWhileItWritesItsLeaseGivesItBack(t *testing.T) {
 	}
 }
 
-// After Close, the next replayer must not have to wait for a lease to expire.
+// looping lets a Replayer be closed.
+type looping struct {
+	*loop.Loop
+	replayer *inboxstore.Replayer
+}
+
+func (l looping) Run(ctx context.Context) {
+	l.Loop.Run(ctx, func(ctx context.Context) { l.replayer.Run(ctx, watermill.NopLogger{}) })
+}
+
+func (l looping) Close() error {
+	l.Loop.Close()
+	return nil
+}
+
+// After Run, the next replayer must not have to wait for a lease to expire.
 func TestClosingAReplayerWaitsUntilItsReplaysAreGivenBack(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
@@ -337,7 +356,7 @@ func TestClosingAReplayerWaitsUntilItsReplaysAreGivenBack(t *testing.T) {
 		}
 		assert.NoError(t, err)
 	})
-	testkit.CloseAtWork(t, newReplayer(t, db, inboxstore.ReplayerConfig{}), entered, leave)
+	testkit.CloseAtWork(t, looping{loop.New(), newReplayer(t, db, inboxstore.ReplayerConfig{})}, entered, leave)
 	report, err := store.ReplayJob(t.Context(), job.ID)
 	require.NoError(t, err)
 	require.Equal(t, []any{"running", false, 3}, []any{report.State, report.Driven, report.Released})

@@ -62,7 +62,7 @@ func (s *Store) Stats(ctx context.Context) (Stats, error) {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
 	// A skipped event has the state done like any other, so its count needs a query of its own.
-	skips, err := roster.Skips(ctx, s.db, s.schema, roster.SkipFilter{})
+	skips, err := roster.Skips(ctx, s.db, s.Schema(), roster.SkipFilter{})
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: stats: %w", err)
 	}
@@ -111,24 +111,17 @@ var groupsSQL string
 // Groups groups the events that match filter by consumer, topic and fingerprint. The largest group comes first.
 // filter.Limit limits the number of groups. A group can hold several errors: see Errors.
 func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
-	setFilterDefaults(&filter)
-	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("inbox: groups: %w", err)
-	}
-	groups, err := postgres.Collect(ctx, s.db, func(g *Group) []any {
+	groups, err := summarize(ctx, s, groupsSQL, filter, func(g *Group) []any {
 		return []any{
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
 			&g.Unassigned, &g.FirstFailure,
 		}
-	}, s.filtered(groupsSQL, filter.State), append(filterArguments(filter), filter.Limit)...)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: groups: %w", err)
-	}
+	})
 	for n := range groups {
 		groups[n].Oldest, groups[n].Newest = groups[n].Oldest.UTC(), groups[n].Newest.UTC()
 		groups[n].FirstFailure = groups[n].FirstFailure.UTC()
 	}
-	return groups, nil
+	return groups, failed("groups", err)
 }
 
 // Group describes the events of one consumer and topic that failed in the same way.
@@ -169,15 +162,8 @@ type KeyCount struct {
 // without a key as one key.
 func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
 	filter.State = cmp.Or(filter.State, StateWaiting)
-	setFilterDefaults(&filter)
-	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("inbox: keys: %w", err)
-	}
-	keys, err := postgres.Collect(ctx, s.db, func(k *KeyCount) []any {
+	keys, err := summarize(ctx, s, keysSQL, filter, func(k *KeyCount) []any {
 		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError, &k.Keyless}
-	}, s.filtered(keysSQL, filter.State), append(filterArguments(filter), filter.Limit)...)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: keys: %w", err)
-	}
-	return keys, nil
+	})
+	return keys, failed("keys", err)
 }

@@ -1,24 +1,34 @@
 package inboxstore
 
 import (
+	"cmp"
 	"database/sql"
+	"fmt"
+	"time"
 
 	"github.com/millrace-go/millrace/admin/admintype"
+	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 // Store has the operations on one inbox. It is safe for concurrent use.
+//
+// Its changes take a request that is valid: package admin checks that once, before a preview.
 type Store struct {
 	*inbox.Store // the engine, which stores refilled events and releases keys
 
 	db     *sql.DB
-	schema string
+	config Config
 }
 
-// Config says where the inbox is.
+// DefaultMaxReplays is the default of Config.MaxReplays.
+const DefaultMaxReplays = 5
+
+// Config says where the inbox is, and sets the limits of changes. admin.Config explains the fields.
 type Config struct {
-	// Schema is the schema of the tables. The default is "millrace".
-	Schema string
+	Schema                     string
+	DedupWindow                time.Duration
+	MaxReplays, MaxRecordBytes int
 }
 
 // NewStore returns a Store that uses db and never closes it. NewStore itself does not contact the database.
@@ -27,12 +37,17 @@ func NewStore(db *sql.DB, config Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return On(engine), nil
+	config.DedupWindow = cmp.Or(config.DedupWindow, inbox.DefaultDedupWindow)
+	config.MaxReplays = cmp.Or(config.MaxReplays, DefaultMaxReplays)
+	return &Store{Store: engine, db: db, config: config}, nil
 }
 
-// On returns the operations on the inbox of an engine.
-func On(engine *inbox.Store) *Store {
-	return &Store{Store: engine, db: engine.DB(), schema: engine.Schema()}
+// failed names the operation in an error. It returns nil if err is nil.
+func failed(operation string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("inbox: %s: %w", operation, err)
 }
 
 // The engine has these, because a program can show and replay one event.
@@ -61,7 +76,6 @@ type (
 	ReplayJob         = admintype.ReplayJob
 	ReplayEvent       = admintype.ReplayEvent
 	ReplayPart        = admintype.ReplayPart
-	OvertakenEvent    = admintype.OvertakenEvent
 	Corrected         = admintype.Corrected
 	PayloadDiff       = admintype.PayloadDiff
 	PayloadDifference = admintype.PayloadDifference
@@ -72,5 +86,5 @@ type (
 const (
 	MaxPage      = admintype.MaxPage
 	MaxSelection = admintype.MaxSelection
-	StateWaiting = admintype.StateWaiting
+	StateWaiting = public.StateWaiting
 )

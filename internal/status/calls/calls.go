@@ -70,17 +70,13 @@ func List(ctx context.Context, db postgres.Querier, schema string, f Filter, lim
 	return list, nil
 }
 
-// Record stores the outcome that the handler's later attempts get, and writes the audit. It can return ErrChanged.
-func (c Call) Record(ctx context.Context, db *sql.DB, schema string, outcome []byte, by inbox.By) error {
-	return c.store(ctx, db, schema, "record_outcome", outcome, by)
-}
-
-// Replace works like Record, for a call from Replaceable.
-func (c Call) Replace(ctx context.Context, db *sql.DB, schema string, outcome []byte, by inbox.By) error {
-	return c.store(ctx, db, schema, "replace_outcome", outcome, by)
-}
-
-func (c Call) store(ctx context.Context, db *sql.DB, schema, function string, outcome []byte, by inbox.By) error {
+// Record stores the outcome that the handler's later attempts get, and writes the audit. Set replace for a call from Replaceable.
+// Record can return ErrChanged.
+func (c Call) Record(ctx context.Context, db *sql.DB, schema string, outcome []byte, replace bool, by inbox.By) error {
+	function := "record_outcome"
+	if replace {
+		function = "replace_outcome"
+	}
 	statement := "select {{schema}}." + function + "($1::text, $2::text, $3::text, $4::bytea, $5::text, $6::text)"
 	var recorded bool
 	err := postgres.QueryRow(ctx, db, postgres.Statement(statement, schema), c.Consumer, c.EventID, c.Step, postgres.Nullable(outcome), by.Actor, by.Reason).Scan(&recorded)

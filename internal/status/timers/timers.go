@@ -106,6 +106,14 @@ func List(ctx context.Context, db postgres.Querier, schema string, f Filter, lim
 	return list, nil
 }
 
+// IDs returns the ids of timers.
+func IDs(list []Timer) (ids []int64) {
+	for _, t := range list {
+		ids = append(ids, t.ID)
+	}
+	return ids
+}
+
 // Cancel removes timers, writes the audit, and returns the ids that it removed. It leaves out a timer that has fired or changed.
 func Cancel(ctx context.Context, db *sql.DB, schema string, ids []int64, by inbox.By) ([]int64, error) {
 	cancelled, err := postgres.Collect(ctx, db, func(id *int64) []any { return []any{id} },

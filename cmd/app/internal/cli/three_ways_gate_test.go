@@ -107,11 +107,11 @@ func eachChange() map[string]threeWays {
 			inGo: previewed(func(o *operated) ofInbox { return o.client.Retry(mail) })},
 		"replay": {command: "dlq replay --consumer mail --detach", path: "dlq-replay?consumer=mail", meanwhile: otherDead,
 			inGo: previewed(func(o *operated) admin.Change[admin.ReplayReport] {
-				return o.client.Replay(admin.ReplayRequest{Selection: mail})
+				return o.client.Replay(admintype.ReplayRequest{Selection: mail})
 			})},
 		"correct": {command: "dlq correct dead-1 --payload -", path: "dlq-correct?consumer=mail&event=dead-1", form: `payload={"n":7}`,
 			inGo: previewed(func(o *operated) admin.Change[admintype.Corrected] {
-				return o.client.Correct(admin.Correction{Event: inbox.Ref{Consumer: "mail", EventID: "dead-1"}, Payload: []byte(`{"n":7}`)})
+				return o.client.Correct(admintype.Correction{Ref: inbox.Ref{Consumer: "mail", EventID: "dead-1"}, Payload: []byte(`{"n":7}`)})
 			})},
 		"pause consumer": {command: "consumer pause mail", path: "consumer-pause?consumer=mail",
 			inGo: previewed(func(o *operated) plain { return o.client.PauseConsumer("mail") })},

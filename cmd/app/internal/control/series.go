@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/chores"
 	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
@@ -67,14 +68,12 @@ Exit codes: 5 no such overdue series, 6 the series has changed meanwhile.`,
 		case found.MoreSeries:
 			return command.Usage(fmt.Errorf("several overdue series have the key %q: choose one with --topic and --type", filter.Key))
 		}
-		caption := "This is a dry run, so nothing was changed."
-		if !change.DryRun {
-			if forgotten, err := found.Series[0].Forget(ctx, db, schema, *change.by); err != nil {
-				return err
-			} else if !forgotten {
-				return fmt.Errorf("%w: the series has ticked or was removed meanwhile", command.ErrConflict)
-			}
-			caption = "The series is forgotten."
+		if _, err := command.Carry(ctx, c.App, change.Confirmation, chores.ForgetSeries(db, schema, found.Series[0]), *change.by); err != nil {
+			return err
+		}
+		caption := "The series is forgotten."
+		if change.DryRun {
+			caption = "This is a dry run, so nothing was changed."
 		}
 		return c.Document(forgetReport{found.Series[0], change.DryRun}, func(t table.Writer) {
 			found.show(t)

@@ -1,6 +1,6 @@
 -- Ends the hold of refill.sql, so the events become due. Skips events that were attempted or are due already.
--- $1 consumer, $2 topic, $3 SHA-256 of the record key, null = all keys. Index: inbox_key_idx.
+-- $1 consumer, $2 topic. Index: inbox_key_idx.
 update {{schema}}.inbox
    set due_at = {{schema}}.clock(), updated_at = {{schema}}.clock()
- where consumer = $1::text and topic = $2::text and ($3::bytea is null or key_hash = $3::bytea) and state = 'parked' and sequence < 0
+ where consumer = $1::text and topic = $2::text and state = 'parked' and sequence < 0
    and attempts = 0 and claim = 0 and due_at > {{schema}}.clock()
