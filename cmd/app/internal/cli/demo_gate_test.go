@@ -3,7 +3,6 @@
 package cli_test
 
 import (
-	"net/http"
 	"os"
 	"regexp"
 	"strings"
@@ -40,10 +39,7 @@ func TestARepairFinishesInTheLivingDemo(t *testing.T) {
 	}
 	shows("", "<h2>4 dead letters in ")
 
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.PostForm(r.base+"dlq-replay?consumer=order-projection&event=unlucky-1-create", map[string][]string{"confirm": {"1"}, "reason": {"it works again"}})
-	require.NoError(t, err)
-	require.NoError(t, response.Body.Close())
+	r.confirm("dlq-replay?consumer=order-projection&event=unlucky-1-create", "it works again")
 	shows("search?q=unlucky-1", "done in order-projection")
 	shows("search?q=live-1", "done in order-projection")
 	r.stop(syscall.SIGINT, 130)

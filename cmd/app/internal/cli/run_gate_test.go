@@ -5,6 +5,7 @@ package cli_test
 import (
 	"net"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 	"syscall"
@@ -173,17 +174,24 @@ func TestRunServesTheConsoleAndAuditsItsActions(t *testing.T) {
 	r.base = "http://ann:operator-example@" + address
 	_, page := r.get("/failures")
 	require.Contains(t, page, "order-4711")
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.base+"/dlq-discard?consumer=billing", strings.NewReader("confirm=1&reason=a+test+order"))
-	require.NoError(t, err)
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
-	require.NoError(t, err)
-	require.NoError(t, response.Body.Close())
-	require.Equal(t, http.StatusOK, response.StatusCode)
+	r.confirm("/dlq-discard?consumer=billing", "a test order")
 	_, page = r.get("/failures")
 	require.Contains(t, page, "No dead event matches")
 	_, page = r.get("/audit")
 	require.Regexp(t, `(?s)<b>ann</b>.*inbox\.discard.*order-4711.*a test order`, page)
 	r.stop(syscall.SIGTERM, 0)
 	require.NotContains(t, r.text(), "operator-example")
+}
+
+// confirm previews an action of the console on one event, and confirms it.
+func (r *relay) confirm(path, reason string) {
+	r.t.Helper()
+	_, page := r.get(path)
+	previewed := regexp.MustCompile(`name="previewed" value="([^"]+)"`).FindStringSubmatch(page)
+	require.NotNil(r.t, previewed, page)
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	response, err := client.PostForm(r.base+path, url.Values{"confirm": {"1"}, "previewed": {previewed[1]}, "reason": {reason}})
+	require.NoError(r.t, err)
+	require.NoError(r.t, response.Body.Close())
+	require.Equal(r.t, http.StatusOK, response.StatusCode)
 }
