@@ -168,11 +168,3 @@ func (l listed[E]) split(events []E) (changing []inbox.Ref, unchanged error) {
 	}
 	return changing, errors.Join(errs...)
 }
-
-// exactly returns the count that makes a statement change all events of only, or none.
-func exactly(only []inbox.Ref) *int {
-	if only == nil {
-		return nil
-	}
-	return new(len(only))
-}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 )
 
@@ -21,12 +22,7 @@ func (c *Client) untilHalted(ctx context.Context, work func(context.Context) err
 	working, halt := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for failing := false; ; {
-			select {
-			case <-working.Done():
-				return
-			case <-time.After(haltPoll):
-			}
+		for failing := false; backoff.Sleep(working, haltPoll) == nil; {
 			var cancel bool
 			var actor, reason string
 			err := order(working).Scan(&cancel, &actor, &reason)

@@ -36,6 +36,18 @@ var (
 	errDryRun = errors.New("dry run")
 )
 
+// ParseVersion reads a Correction.Version as an operator types it.
+func ParseVersion(text string) (int64, error) {
+	if text == "next" {
+		return admintype.NextVersion, nil
+	}
+	version, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || version < 1 {
+		return 0, kind.Invalid.Mark(fmt.Errorf(`%q must be a positive number or "next"`, text))
+	}
+	return version, nil
+}
+
 // Correct replaces a dead, parked or blocked event, as admin.Client.Correct describes. One transaction publishes the correction, marks the
 // original as superseded and writes an audit row. If the original is parked or blocked, the same transaction stores the correction in
 // its place, with its aggregate version. A Subscriber emits it there, and the published copy is a duplicate.

@@ -23,6 +23,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
 const (
@@ -97,14 +98,7 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 	if err := r.start(ctx); err != nil {
 		return running, "", err
 	}
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	for {
-		select {
-		case <-ctx.Done():
-			return running, "", ctx.Err()
-		case <-timer.C:
-		}
 		if err := r.lease.Keep(ctx); err != nil { // renews the lease when that is due
 			return running, "", err
 		}
@@ -128,7 +122,9 @@ func (r *replayRun) run(ctx context.Context) (state, reason string, err error) {
 		case r.allReleased() && len(r.delayed) == 0:
 			return "done", "", nil
 		}
-		timer.Reset(r.sleepTime(mustStop))
+		if err := backoff.Sleep(ctx, r.sleepTime(mustStop)); err != nil {
+			return running, "", err
+		}
 	}
 }
 

@@ -14,10 +14,12 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/process/backoff"
 	"github.com/millrace-go/millrace/internal/process/outage"
 )
 
@@ -69,15 +71,13 @@ func (s *Store) Replayer(c ReplayerConfig) *Replayer {
 // it gives its leases back and returns, so other processes can continue at once.
 func (r *Replayer) Run(ctx context.Context, logger watermill.LoggerAdapter) {
 	var (
-		driving sync.WaitGroup
-		mu      sync.Mutex
-		driven  = map[string]bool{} // the ids of the replays that have a goroutine; mu guards it
+		driving errgroup.Group
+		driven  sync.Map // the ids of the replays that have a goroutine
 		failing outage.Log
 	)
-	defer driving.Wait()
-	ticker := time.NewTicker(r.config.SearchInterval)
-	defer ticker.Stop()
-	for {
+	driving.SetLimit(maxDriven)
+	defer func() { _ = driving.Wait() }() // driveAndLog has logged the errors
+	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; wait = r.config.SearchInterval {
 		// Attend ends the query if the database stops answering.
 		ids, err := postgres.Attend(ctx, func(ctx context.Context) ([]string, error) {
 			return postgres.Collect(ctx, r.store.db, func(id *string) []any { return []any{id} }, r.store.SQL(replayUnfinishedSQL), maxDriven)
@@ -87,24 +87,13 @@ func (r *Replayer) Run(ctx context.Context, logger watermill.LoggerAdapter) {
 		}
 		failing.Note(logger, replaysUnreadable, err)
 		for _, id := range ids {
-			mu.Lock()
-			if driven[id] || len(driven) >= maxDriven {
-				mu.Unlock()
-				continue
-			}
-			driven[id] = true
-			mu.Unlock()
-			driving.Go(func() {
-				r.driveAndLog(ctx, id, logger)
-				mu.Lock()
-				delete(driven, id)
-				mu.Unlock()
+			driving.TryGo(func() error {
+				if _, isDriven := driven.LoadOrStore(id, true); !isDriven {
+					r.driveAndLog(ctx, id, logger)
+					driven.Delete(id)
+				}
+				return nil
 			})
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
 		}
 	}
 }
