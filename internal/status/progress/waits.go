@@ -31,7 +31,6 @@ type Wait struct {
 	Oldest          time.Duration // since the broker got the oldest of them
 	Overdue         time.Duration // how long the most urgent attempt has been due
 	Paused          bool
-	Transaction     string // the open Kafka transaction that unread events wait for, or ""
 }
 
 // Late reports whether the wait needs a person.

@@ -95,7 +95,7 @@ func milliseconds(setting string) (time.Duration, error) {
 // result is empty if the topic does not exist.
 func NextOffsets(ctx context.Context, client *kgo.Client, group, topic string) (map[int32]int64, error) {
 	admin := ask.Kafka(client)
-	starts, err := admin.ListStartOffsets(ctx, topic)
+	next, err := byPartition(admin.ListStartOffsets(ctx, topic))
 	if err != nil {
 		return nil, fmt.Errorf("first offsets: %w", err)
 	}
@@ -103,21 +103,13 @@ func NextOffsets(ctx context.Context, client *kgo.Client, group, topic string) (
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, fmt.Errorf("committed offsets: %w", err)
 	}
-	next := map[int32]int64{}
-	for partition, start := range starts[topic] {
-		switch {
-		case errors.Is(start.Err, kerr.UnknownTopicOrPartition):
-			continue
-		case start.Err != nil:
-			return nil, fmt.Errorf("first offset of partition %d: %w", partition, start.Err)
-		}
-		next[partition] = start.Offset
+	for partition, start := range next {
 		o, ok := committed.Lookup(topic, partition)
 		if ok && o.Err != nil {
 			return nil, fmt.Errorf("committed offset of partition %d: %w", partition, o.Err)
 		}
 		if ok {
-			next[partition] = max(start.Offset, o.At)
+			next[partition] = max(start, o.At)
 		}
 	}
 	return next, nil

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/admin/health"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/envelope"
 )
@@ -21,21 +21,9 @@ const (
 	countPendingSQL = `select count(*) from (select from {{table}} m where {{pending}} limit $1::bigint) m`
 )
 
-// Backlog is a table of Watermill's forwarder that has unsent rows.
-type Backlog struct {
-	Table string // quoted, with its schema
-	Rows  int64
-}
-
-// BacklogLimits bound the work for each table.
-type BacklogLimits struct {
-	Rows int64
-	Time time.Duration // of one statement
-}
-
 // Backlogs counts the unsent rows in the forwarders' tables of a database. It leaves out a table that was imported into another
 // schema. unknown names each table of watermill-sql that it could not examine, with the reason.
-func Backlogs(ctx context.Context, db *sql.DB, schema string, limits BacklogLimits) (found []Backlog, unknown []string, err error) {
+func Backlogs(ctx context.Context, db *sql.DB, schema string, limits health.ForwarderLimits) (found []health.ForwarderBacklog, unknown []string, err error) {
 	j := &job{db: db, config: config.Config{Schema: schema}}
 	c, err := readCatalog(ctx, db)
 	if err != nil {
@@ -49,14 +37,14 @@ func Backlogs(ctx context.Context, db *sql.DB, schema string, limits BacklogLimi
 		case obstacle != "":
 			unknown = append(unknown, s.quoted+" ("+obstacle+")")
 		case rows > 0:
-			found = append(found, Backlog{s.quoted, rows})
+			found = append(found, health.ForwarderBacklog{Table: s.quoted, Rows: rows})
 		}
 	}
 	return found, unknown, nil
 }
 
 // backlog returns the unsent rows of one table, or the obstacle to counting them. A plain table has none.
-func (j *job) backlog(ctx context.Context, c catalog, s source, limits BacklogLimits) (rows int64, obstacle string, err error) {
+func (j *job) backlog(ctx context.Context, c catalog, s source, limits health.ForwarderLimits) (rows int64, obstacle string, err error) {
 	s, err = j.complete(c, s, rules{})
 	switch {
 	case errors.Is(err, command.ErrConflict), s.rules.PlainTopic != "":

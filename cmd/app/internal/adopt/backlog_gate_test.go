@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
+	"github.com/millrace-go/millrace/internal/admin/health"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -19,13 +20,13 @@ func TestABacklogIsCountedWithinLimitsUntilItsImport(t *testing.T) {
 	for range 3 {
 		s.forward("relayed")
 	}
-	count := func(limit time.Duration) ([]adopt.Backlog, []string) {
-		found, unknown, err := adopt.Backlogs(t.Context(), s.db, "millrace", adopt.BacklogLimits{Rows: 2, Time: limit})
+	count := func(limit time.Duration) ([]health.ForwarderBacklog, []string) {
+		found, unknown, err := adopt.Backlogs(t.Context(), s.db, "millrace", health.ForwarderLimits{Rows: 2, Time: limit})
 		require.NoError(t, err)
 		return found, unknown
 	}
 	found, _ := count(patience)
-	require.Equal(t, []adopt.Backlog{{Table: "public.watermill_relayed", Rows: 2}}, found)
+	require.Equal(t, []health.ForwarderBacklog{{Table: "public.watermill_relayed", Rows: 2}}, found)
 
 	obstacle := s.begin()
 	testkit.Exec(t, obstacle, "lock table watermill_relayed")

@@ -102,7 +102,7 @@ func TestOperatePostgresAlone(t *testing.T) {
 	for _, line := range []string{"group_lag" + labels + "3", "group_members" + labels + "0", "group_measured 1", "broker_postgres 1"} {
 		assert.Contains(t, page(r, "/metrics"), "millrace_"+line)
 	}
-	assert.Contains(t, withoutKafka(t, says(t, relaying, 0, "doctor --json")), "mails on orders (waiting records: 3)")
+	assert.Contains(t, withoutKafka(t, says(t, relaying, 0, "doctor --json")), "mails has 3 unread events in orders")
 	for line, want := range map[string]string{
 		"lag": `mails\W+orders\W+3\W.*no process`,
 		"lag --group mails --topic orders --json":              `"lag": 3`,
@@ -152,7 +152,7 @@ func TestOperatePostgresAlone(t *testing.T) {
 	commit(t, db, "odrers", "f", "g")
 	awaitTrue(t, db, "select millrace.log_end('odrers') = 2")
 	assert.Regexp(t, `(?s)"topics_without_consumer".*"odrers".*no consumer: odrers \(events: 2\)\.`, operate("lag --json"))
-	assert.Contains(t, says(t, relaying, 0, "doctor --json"), "topics without a consumer: 1, such as odrers (events: 2)")
+	assert.Contains(t, says(t, relaying, 0, "doctor --json"), "1 topic without a consumer. Nobody consumes odrers (events: 2)")
 	assert.NotContains(t, page(r, "/metrics"), "millrace_group_lag")
 	r.stop(syscall.SIGTERM, 0)
 	assert.NotContains(t, withoutKafka(t, r.text()), "ERROR")

@@ -11,25 +11,26 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 	"github.com/spf13/cobra"
 
+	"github.com/millrace-go/millrace/cmd/app/internal/adopt"
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/cmd/app/internal/doctor"
 	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/internal/admin/health"
 	"github.com/millrace-go/millrace/internal/format/prose"
 )
 
 type doctorReport struct {
-	OK       bool           `json:"ok"` // nothing failed
-	Warnings int            `json:"warnings"`
-	Failed   int            `json:"failed"`
-	Skipped  int            `json:"skipped"`
-	Checks   []doctor.Check `json:"checks"`
+	OK       bool            `json:"ok"` // nothing failed
+	Warnings int             `json:"warnings"`
+	Failed   int             `json:"failed"`
+	Skipped  int             `json:"skipped"`
+	Checks   []health.Result `json:"checks"`
 
 	total int // Checks may have only the problems
 }
 
 func newDoctor(a *app) *cobra.Command {
-	var examined doctor.Config
+	var examined health.Config
 	var onlyProblems bool
 	cmd := &cobra.Command{
 		Use:   "doctor",
@@ -62,7 +63,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&examined.Topics, "topic", nil, "also check this topic (may be repeated)")
-	flags.StringSliceVar(&examined.For, "for", []string{doctor.ForRelay}, "purposes of the database role: "+strings.Join(doctor.Purposes, ", "))
+	flags.StringSliceVar(&examined.For, "for", []string{health.ForRelay}, "purposes of the database role: "+strings.Join(health.Purposes, ", "))
 	flags.DurationVar(&examined.LongTransaction, "long-transaction", 0, "warn of transactions older than this (default 5m)")
 	flags.DurationVar(&examined.Timeout, "timeout", 0, "time limit for each check (default 5s)")
 	flags.BoolVar(&onlyProblems, "problems", false, "print only warnings and failed checks, also in JSON")
@@ -73,7 +74,7 @@ Exit codes: 0 no check failed, 3 a check failed, 7 PostgreSQL or Kafka is unreac
 	return cmd
 }
 
-func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Config, onlyProblems bool) error {
+func (a *app) doctor(ctx context.Context, c config.Config, examined health.Config, onlyProblems bool) error {
 	if c.Broker == config.PostgresBroker && len(examined.Topics) > 0 {
 		return command.Usage(errors.New("--topic has nothing to check: PostgreSQL is the broker, and takes any topic"))
 	}
@@ -87,7 +88,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 
 	others := command.OpenPeers(c)
 	defer others.Close()
-	reached := doctor.Services{Peers: others.Databases()}
+	reached := health.Services{Peers: others.Databases(), Forwarders: adopt.Backlogs}
 	if reached.DB, reached.DatabaseError = command.OpenDatabase(ctx, c); reached.DB != nil {
 		defer reached.DB.Close()
 	}
@@ -101,7 +102,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 		}
 		defer reached.Kafka.Close()
 	}
-	checks, err := doctor.Examine(ctx, reached, examined)
+	checks, err := health.Examine(ctx, reached, examined)
 	if err != nil {
 		return command.Usage(err)
 	}
@@ -110,7 +111,7 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	}
 	report := newDoctorReport(checks)
 	if onlyProblems {
-		report.Checks = slices.DeleteFunc(slices.Clone(checks), func(c doctor.Check) bool { return !isProblem(c) })
+		report.Checks = slices.DeleteFunc(slices.Clone(checks), func(c health.Result) bool { return !isProblem(c) })
 	}
 	err = a.Document(report, report.show)
 	unreached := errors.Join(reached.DatabaseError, reached.KafkaError)
@@ -123,39 +124,30 @@ func (a *app) doctor(ctx context.Context, c config.Config, examined doctor.Confi
 	return err
 }
 
-func newDoctorReport(checks []doctor.Check) doctorReport {
-	r := doctorReport{Checks: checks, total: len(checks)}
+func newDoctorReport(checks []health.Result) doctorReport {
+	count := map[health.Status]int{}
 	for _, c := range checks {
-		switch c.Status {
-		case doctor.Warning:
-			r.Warnings++
-		case doctor.Failed:
-			r.Failed++
-		case doctor.Skipped:
-			r.Skipped++
-		case doctor.OK:
-		}
+		count[c.Status]++
 	}
-	r.OK = r.Failed == 0
-	return r
+	return doctorReport{count[health.Failed] == 0, count[health.Warning], count[health.Failed], count[health.Skipped], checks, len(checks)}
 }
 
-func isProblem(c doctor.Check) bool { return c.Status == doctor.Warning || c.Status == doctor.Failed }
+func isProblem(c health.Result) bool { return c.Status == health.Warning || c.Status == health.Failed }
 
 // show puts the problems last, where a terminal still shows them.
 func (r doctorReport) show(t table.Writer) {
-	colours := map[doctor.Status]text.Color{doctor.OK: text.FgGreen, doctor.Warning: text.FgYellow, doctor.Failed: text.FgRed, doctor.Skipped: text.Faint}
+	colours := map[health.Status]text.Color{health.OK: text.FgGreen, health.Warning: text.FgYellow, health.Failed: text.FgRed, health.Skipped: text.Faint}
 	t.AppendHeader(table.Row{"check", "status", "detail"})
-	order := []doctor.Status{doctor.OK, doctor.Skipped, doctor.Warning, doctor.Failed}
+	order := []health.Status{health.OK, health.Skipped, health.Warning, health.Failed}
 	rows := withoutRepeatedSkips(r.Checks)
-	slices.SortStableFunc(rows, func(a, b doctor.Check) int { return slices.Index(order, a.Status) - slices.Index(order, b.Status) })
+	slices.SortStableFunc(rows, func(a, b health.Result) int { return slices.Index(order, a.Status) - slices.Index(order, b.Status) })
 	firstProblem := slices.IndexFunc(rows, isProblem)
 	for n, c := range rows {
 		if n > 0 && n == firstProblem {
 			t.AppendSeparator()
 		}
 		t.AppendRow(table.Row{c.Name, command.Paint(colours[c.Status], c.Status), c.Detail})
-		if c.Status == doctor.Failed {
+		if c.Status == health.Failed {
 			t.SetCaption("%s failed: %s", c.Name, remedyApart(c.Detail))
 		}
 	}
@@ -165,16 +157,16 @@ func (r doctorReport) show(t table.Writer) {
 
 // withoutRepeatedSkips puts one row in place of the checks that were skipped for the same reason, if there are many. An unreachable
 // server would otherwise hide its own failure among them.
-func withoutRepeatedSkips(checks []doctor.Check) (rows []doctor.Check) {
+func withoutRepeatedSkips(checks []health.Result) (rows []health.Result) {
 	const many = 5
 	skipped := map[string]int{}
 	for _, c := range checks {
-		if c.Status == doctor.Skipped {
+		if c.Status == health.Skipped {
 			skipped[c.Detail]++
 		}
 	}
 	for _, c := range checks {
-		if n := skipped[c.Detail]; c.Status == doctor.Skipped && n >= many {
+		if n := skipped[c.Detail]; c.Status == health.Skipped && n >= many {
 			c.Name = fmt.Sprintf("%d checks", n)
 			if slices.Contains(rows, c) {
 				continue

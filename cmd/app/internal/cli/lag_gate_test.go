@@ -59,8 +59,8 @@ func TestADroppedTopicIsNamedAndForgottenAlone(t *testing.T) {
 	forget := "retention forget " + name + " --topic " + dropped + " --reason R"
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		report := run(t, command(t, millrace, environment, "doctor", "--json")).stdout
-		assert.Regexp(c, "running consumer does not read: 1, such as "+name+" on "+dropped+".*"+forget, report)
-		assert.NotContains(c, report, "no process runs")
+		assert.Regexp(c, "Consumer "+name+" does not read "+dropped+".*"+forget, report)
+		assert.NotContains(c, report, name+" is not running")
 	}, time.Minute, 200*time.Millisecond)
 	lag := func() string { return says(t, environment, 0, "lag --group "+name) }
 	require.NotContains(t, lag(), "other group")

@@ -89,8 +89,8 @@ const (
 //go:embed sql/run_troubles.sql
 var troublesSQL string
 
-// health serves the health endpoints of a relay.
-type health struct {
+// relayHealth serves the health endpoints of a relay.
+type relayHealth struct {
 	db       *sql.DB
 	schema   string
 	troubles string
@@ -122,12 +122,12 @@ type part struct {
 
 func newHealth(
 	db *sql.DB, schema string, toLog bool, relay *forwarder.Forwarder, logger watermill.LoggerAdapter, more ...prometheus.Collector,
-) (*health, error) {
+) (*relayHealth, error) {
 	registry, err := newRegistry(db, schema, relay, more...)
 	if err != nil {
 		return nil, err
 	}
-	return &health{
+	return &relayHealth{
 		db: db, schema: schema, troubles: postgres.Statement(troublesSQL, schema), sends: func() error { return nil },
 		running: relay.Running(), stats: relay.Stats, registry: registry,
 		setup: setup.NewCheck(db, schema, func() setup.Uses { return setup.Uses{Relay: true, Log: toLog} }, logger),
@@ -135,9 +135,9 @@ func newHealth(
 }
 
 // stopping makes /readyz fail while the server still answers.
-func (h *health) stopping() { h.ending.Store(true) }
+func (h *relayHealth) stopping() { h.ending.Store(true) }
 
-func (h *health) handler() http.Handler {
+func (h *relayHealth) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		if h.stats().Alive {
@@ -160,7 +160,7 @@ func (h *health) handler() http.Handler {
 	return mux
 }
 
-func (h *health) ready(ctx context.Context) readiness {
+func (h *relayHealth) ready(ctx context.Context) readiness {
 	select {
 	case <-h.running:
 	default:
@@ -180,7 +180,7 @@ func (h *health) ready(ctx context.Context) readiness {
 }
 
 // ask finds out how ready the relay is.
-func (h *health) ask(ctx context.Context) (r readiness) {
+func (h *relayHealth) ask(ctx context.Context) (r readiness) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var brokerErr error

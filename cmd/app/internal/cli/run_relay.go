@@ -76,7 +76,7 @@ func (a *app) relayToKafka(
 }
 
 // serveRelay runs the relay and its health endpoints until ctx ends.
-func (a *app) serveRelay(ctx context.Context, listen string, relay *forwarder.Forwarder, health *health, logger watermill.LoggerAdapter) error {
+func (a *app) serveRelay(ctx context.Context, listen string, relay *forwarder.Forwarder, health *relayHealth, logger watermill.LoggerAdapter) error {
 	server, err := serve(ctx, listen, health.handler())
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package top
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/status/progress"
-	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -45,22 +45,11 @@ func newGroups(c config.Kafka) (*groups, error) {
 func (g *groups) read(ctx context.Context, consumers []consumer) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	listed, err := ask.Kafka(g.client).ListGroups(ctx)
-	if err != nil {
-		return err
-	}
-	var names []string
 	byName := map[string]*consumer{}
 	for i, c := range consumers {
-		if _, ok := listed[c.Name]; ok {
-			names, byName[c.Name] = append(names, c.Name), &consumers[i]
-			g.known[c.Name] = cmp.Or(g.known[c.Name], &group{})
-		}
+		byName[c.Name], g.known[c.Name] = &consumers[i], cmp.Or(g.known[c.Name], &group{})
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	all, err := progress.Groups(ctx, g.client, names, nil)
+	all, err := progress.Existing(ctx, g.client, slices.Collect(maps.Keys(byName)))
 	if err != nil {
 		return err
 	}
