@@ -20,4 +20,5 @@ package admin
 //	inbox, correct, replay  a consumer's failed events, and its pause
 //	outbox*                 the events that a relay has parked, its pauses, and where it sends
 //	refill*, repair*        events that a consumer or a topic lacks
+//	explain                 findings of a reconciliation that you accept
 //	job*                    replays, refills and repairs while they run

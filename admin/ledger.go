@@ -2,12 +2,8 @@ package admin
 
 import (
 	"context"
-	"database/sql"
-	"errors"
-	"fmt"
 
-	"github.com/google/uuid"
-
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
@@ -41,22 +37,7 @@ func (c *Client) partitions(ctx context.Context, topics []string) ([]reconciliat
 	return reconciliation.Extents(ctx, ask.Kafka(client), topics...)
 }
 
-const findRunSQL = `select id::text, state from {{schema}}.ledger_run where coalesce(id = nullif($1::text, '')::uuid, state = 'done') order by watermark desc limit 1`
-
-type foundRun struct{ id, state string }
-
 // findRun returns the run with the id, or without one the newest that is done.
-func (c *Client) findRun(ctx context.Context, id string) (run foundRun, err error) {
-	if id != "" {
-		parsed, err := uuid.Parse(id)
-		if err != nil {
-			return run, fmt.Errorf("run %q: %w", id, reconciliation.ErrNotFound)
-		}
-		id = parsed.String()
-	}
-	err = postgres.QueryRow(ctx, c.db, c.query(findRunSQL), id).Scan(&run.id, &run.state)
-	if errors.Is(err, sql.ErrNoRows) {
-		err = fmt.Errorf("run %q: %w", id, reconciliation.ErrNotFound)
-	}
-	return run, err
+func (c *Client) findRun(ctx context.Context, id string) (findings.Run, error) {
+	return findings.FindRun(ctx, c.db, c.config.Schema, id)
 }

@@ -116,9 +116,6 @@ type exclusions struct {
 
 func (c *Client) planRepair(ctx context.Context, request *RepairRequest) (plan RepairReport, out exclusions, err error) {
 	request.setDefaults()
-	if err := request.Validate(); err != nil {
-		return plan, out, err
-	}
 	if logged, err := eventlog.InUse(ctx, c.db, c.config.Schema); err != nil || logged || c.config.Ledger.OtherBroker {
 		return plan, out, cmp.Or(err, errNoRepair)
 	}
@@ -126,11 +123,11 @@ func (c *Client) planRepair(ctx context.Context, request *RepairRequest) (plan R
 	if err != nil {
 		return plan, out, err
 	}
-	if run.state != reconciliation.RunDone {
-		return plan, out, fmt.Errorf("run %s: %w: it is %s, but only a finished run has usable findings", run.id, reconciliation.ErrNotFound, run.state)
+	if run.State != reconciliation.RunDone {
+		return plan, out, fmt.Errorf("run %s: %w: it is %s, but only a finished run has usable findings", run.ID, reconciliation.ErrNotFound, run.State)
 	}
-	request.RunID = run.id
-	plan = RepairReport{RunID: run.id, Events: []RepairEvent{}}
+	request.RunID = run.ID
+	plan = RepairReport{RunID: run.ID, Events: []RepairEvent{}}
 	if out.risk, err = c.assess(ctx, *request); err != nil {
 		return plan, out, err
 	}
@@ -160,7 +157,7 @@ func (c *Client) planRepair(ctx context.Context, request *RepairRequest) (plan R
 	}
 	if plan.Found < int64(len(request.EventIDs)) {
 		return plan, out, fmt.Errorf("%d of the %d named events: %w among the missing_in_topic findings of run %s", int64(len(request.EventIDs))-plan.Found,
-			len(request.EventIDs), reconciliation.ErrNotFound, run.id)
+			len(request.EventIDs), reconciliation.ErrNotFound, run.ID)
 	}
 	plan.confirm = confirmationOf(events[:plan.Count])
 	for n, e := range events[:min(plan.Count, reconciliation.MaxPage)] {
@@ -298,7 +295,7 @@ func (c *Client) repair(ctx context.Context, publisher ledger.Publisher, request
 	if ended {
 		report.Skipped, report.Waiting = report.Skipped+report.Waiting, 0
 	}
-	events, readErr := c.repairEvents(settling, r.id, 0, reconciliation.MaxPage)
+	events, readErr := c.repairEvents(settling, r.id)
 	report.Events = append(report.Events, events...)
 	return report, errors.Join(err, endErr, readErr)
 }
@@ -353,18 +350,11 @@ func (c *Client) beginRepair(ctx context.Context, request RepairRequest, r *repa
 	return nil
 }
 
-// repairEvents returns up to limit (1 to reconciliation.MaxPage) events of a repair, in order, starting after the event whose N is after.
-func (c *Client) repairEvents(ctx context.Context, repairID string, after int64, limit int) ([]RepairEvent, error) {
-	parsed, err := uuid.Parse(repairID)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("admin: repair %q: %w", repairID, reconciliation.ErrNotFound)
-	case limit < 1 || limit > reconciliation.MaxPage:
-		return nil, fmt.Errorf("admin: repair: limit %d is not between 1 and %d", limit, reconciliation.MaxPage)
-	}
+// repairEvents returns the first events of a repair, in order.
+func (c *Client) repairEvents(ctx context.Context, repairID string) ([]RepairEvent, error) {
 	events, err := postgres.Collect(ctx, c.db, func(e *RepairEvent) []any {
 		return []any{&e.N, &e.EventID, &e.Shard, &e.Position, &e.Topic, &e.Partition, &e.Offset, &e.Result, &e.Detail}
-	}, c.query(repairResultsSQL), parsed.String(), after, limit)
+	}, c.query(repairResultsSQL), repairID, 0, reconciliation.MaxPage)
 	if err != nil {
 		return nil, fmt.Errorf("admin: repair %s: %w", repairID, err)
 	}

@@ -3,6 +3,7 @@ package ledger_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 
 	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/inbox"
@@ -52,4 +53,15 @@ func (r remedies) PlanRepair(ctx context.Context, request repairRequest) (admin.
 
 func (r remedies) Repair(ctx context.Context, publisher ledger.Publisher, request repairRequest) (admin.RepairReport, error) {
 	return r.client.Repair(publisher, request.RepairRequest).Apply(ctx, cmp.Or(request.Confirm, admin.Any), request.By)
+}
+
+// explainer explains a finding in one call.
+type explainer struct{ db *sql.DB }
+
+func (e explainer) Explain(ctx context.Context, kind, subject string, by inbox.By) error {
+	client, err := admin.New(e.db, admin.Config{}, nil)
+	if err == nil {
+		_, err = client.Explain(kind, subject).Apply(ctx, admin.Any, by)
+	}
+	return err
 }

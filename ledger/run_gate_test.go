@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -42,7 +43,7 @@ func TestARunThatIsInterruptedInAnyPassGoesOnElsewhereAndSaysTheSame(t *testing.
 		require.Equal(t, a, b, pass)
 		runs++
 	}
-	list, err := s.store().Runs(t.Context(), 100)
+	list, err := findings.Runs(t.Context(), s.db, "", 100)
 	require.NoError(t, err)
 	require.Len(t, list, runs)
 	require.Zero(t, value[int](s, `select count(*) from millrace.ledger_seen`), "ended runs keep what only their passes need")

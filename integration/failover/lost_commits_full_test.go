@@ -14,10 +14,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/inbox"
-	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -97,7 +97,10 @@ func reconcile(t *testing.T, db *sql.DB, explain ...ledger.Finding) []ledger.Fin
 	l, err := ledger.New(db, ledger.Config{Connection: kafka.Connection{Brokers: testkit.Kafka(t)}}, nil)
 	require.NoError(t, err)
 	for _, f := range explain {
-		require.NoError(t, findings.NewStore(db, "").Explain(t.Context(), f.Kind, f.Subject, inbox.By{Actor: "operator", Reason: "lost with the primary"}))
+		client, err := admin.New(db, admin.Config{}, nil)
+		require.NoError(t, err)
+		_, err = client.Explain(f.Kind, f.Subject).Apply(t.Context(), admin.Any, inbox.By{Actor: "operator", Reason: "lost with the primary"})
+		require.NoError(t, err)
 	}
 	report, err := l.Run(t.Context())
 	require.NoError(t, err)

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/reconciliation"
@@ -208,13 +209,13 @@ func (w *world) explain() { w.explainIf(func(finding) bool { return true }) }
 // explainIf explains findings of the newest runs.
 func (w *world) explainIf(chosen func(finding) bool) {
 	for _, home := range w.inUse() {
-		l := findings.NewStore(w.db[home].DB, "")
-		if len(must(l.Runs(w.t.Context(), 1))) == 0 {
+		client := must(admin.New(w.db[home].DB, admin.Config{}, nil))
+		if len(must(findings.Runs(w.t.Context(), w.db[home].DB, "", 1))) == 0 {
 			continue
 		}
 		for _, f := range openFindings(must(w.ledger(home).Report(w.t.Context(), ""))) {
 			if chosen(f) {
-				check(l.Explain(w.t.Context(), f.kind, f.subject, inbox.By{Actor: "operator", Reason: "year"}))
+				must(client.Explain(f.kind, f.subject).Apply(w.t.Context(), admin.Any, inbox.By{Actor: "operator", Reason: "year"}))
 				w.oracle.explained(f)
 			}
 		}

@@ -1,10 +1,15 @@
 package findings
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	_ "embed"
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/reconciliation"
@@ -27,14 +32,32 @@ type Summary struct {
 //go:embed sql/runs.sql
 var runsSQL string
 
-// Runs returns the newest runs, the newest first, at most limit (1 to MaxPage).
-func (s Store) Runs(ctx context.Context, limit int) ([]Summary, error) {
-	if limit < 1 || limit > reconciliation.MaxPage {
-		return nil, fmt.Errorf("ledger: runs: limit %d is not between 1 and %d", limit, reconciliation.MaxPage)
+const findRunSQL = `select id::text, state from {{schema}}.ledger_run where coalesce(id = nullif($1::text, '')::uuid, state = 'done') order by watermark desc limit 1`
+
+// Run names a run.
+type Run struct{ ID, State string }
+
+// FindRun returns the run with the id, or without one the newest that is done.
+func FindRun(ctx context.Context, db *sql.DB, schema, id string) (run Run, err error) {
+	if id != "" {
+		parsed, err := uuid.Parse(id)
+		if err != nil {
+			return run, fmt.Errorf("run %q: %w", id, reconciliation.ErrNotFound)
+		}
+		id = parsed.String()
 	}
-	list, err := postgres.Collect(ctx, s.db, func(r *Summary) []any {
+	err = postgres.QueryRow(ctx, db, postgres.Statement(findRunSQL, schema), id).Scan(&run.ID, &run.State)
+	if errors.Is(err, sql.ErrNoRows) {
+		err = fmt.Errorf("run %q: %w", id, reconciliation.ErrNotFound)
+	}
+	return run, err
+}
+
+// Runs returns the newest runs, the newest first. An empty schema means the default.
+func Runs(ctx context.Context, db *sql.DB, schema string, limit int) ([]Summary, error) {
+	list, err := postgres.Collect(ctx, db, func(r *Summary) []any {
 		return []any{&r.ID, &r.State, &r.Watermark, &r.Since, &r.Balanced, &r.Anomalies, &r.Error, &r.Driven, &r.CreatedAt, &r.UpdatedAt}
-	}, s.query(runsSQL), limit)
+	}, postgres.Statement(runsSQL, cmp.Or(schema, postgres.DefaultSchema)), limit)
 	if err != nil {
 		return nil, fmt.Errorf("ledger: runs: %w", err)
 	}

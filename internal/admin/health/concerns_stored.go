@@ -13,7 +13,7 @@ import (
 )
 
 func (s *Source) readRuns(ctx context.Context, f *Flow) (err error) {
-	f.Runs, err = findings.NewStore(s.db, s.schema).Runs(ctx, 10)
+	f.Runs, err = findings.Runs(ctx, s.db, s.schema, 10)
 	return err
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 
@@ -10,8 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
-	"github.com/millrace-go/millrace/internal/admin/findings"
+	"github.com/millrace-go/millrace/config"
+	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/ledger"
 )
 
 type explainReport struct {
@@ -25,8 +28,9 @@ type explainReport struct {
 
 func newReconcileExplain(a *app) *cobra.Command {
 	var (
-		f       command.Confirmation
-		request findings.ExplainRequest
+		f      command.Confirmation
+		by     inbox.By
+		report explainReport
 	)
 	cmd := &cobra.Command{
 		Use:   "explain [KIND [SUBJECT]] --reason REASON",
@@ -48,42 +52,42 @@ Exit codes: 5 no such finding, 6 the selection differs.`,
 		},
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				request.Kind = usertext.Word(args[0])
+				report.Kind = usertext.Word(args[0])
 			}
 			switch {
-			case request.Kind == "" && request.Topic == "":
+			case report.Kind == "" && report.Topic == "":
 				return command.Usage(fmt.Errorf("give a kind of finding, or --topic. Use:\n  %s", cmd.UseLine()))
-			case len(args) == 2 && request.Topic != "":
+			case len(args) == 2 && report.Topic != "":
 				return command.Usage(errors.New("give either a subject or --topic"))
 			case len(args) == 2 && args[1] == "":
 				return command.Usage(errors.New("the subject is empty"))
 			}
-			if err := f.Check(cmd, len(args) == 2, "explains all open findings that match"); err != nil {
+			if err := f.Check(cmd, len(args) == 2, "explains all open findings that match"); err != nil || f.DryRun {
 				return err
 			}
-			request.DryRun = f.DryRun
-			if f.DryRun {
-				return nil
-			}
-			return checkBy(request.By)
+			return checkBy(by)
 		},
-		RunE: a.onLedgerStore(func(ctx context.Context, l findings.Store, args []string) (err error) {
+		RunE: a.onTables(func(ctx context.Context, db *sql.DB, c config.Config, args []string) error {
+			client, err := command.Admin(db, c, ledger.Config{}, nil)
+			if err != nil {
+				return err
+			}
+			change := client.ExplainAll(report.Kind, report.Topic)
 			if len(args) == 2 {
-				request.Subject = args[1]
+				report.Subject, change = args[1], client.Explain(report.Kind, args[1])
 				a.IDsToChange = args[1:] // most subjects are event ids
 			}
-			report := explainReport{Kind: request.Kind, Subject: request.Subject, Topic: request.Topic, DryRun: f.DryRun}
-			var confirm string
-			if report.Findings, confirm, err = findings.Explain(ctx, l, request, f.Given()); err != nil {
+			p, err := command.Carry(ctx, a.App, f, change, by)
+			if err != nil {
 				return err
 			}
-			report.Offer = f.Offer(confirm)
+			report.Findings, report.DryRun, report.Offer = p.Report, f.DryRun, f.Offer(p.Confirm)
 			return a.Document(report, report.show, report.Hint)
 		}),
 	}
-	cmd.Flags().StringVar(&request.Topic, "topic", "", "select the open findings about this topic")
+	cmd.Flags().StringVar(&report.Topic, "topic", "", "select the open findings about this topic")
 	f.Define(cmd, "findings")
-	auditFlags(cmd, &request.By)
+	auditFlags(cmd, &by)
 	storeFlags(cmd)
 	return cmd
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
@@ -32,8 +33,8 @@ all.
 
 Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 		Args: command.NoArgs,
-		RunE: a.reconcile(func(ctx context.Context, db *sql.DB, schema string) error {
-			l, err := ledger.New(db, ledger.Config{Schema: schema}, nil)
+		RunE: a.onTables(func(ctx context.Context, db *sql.DB, c config.Config, _ []string) error {
+			l, err := ledger.New(db, ledger.Config{Schema: c.Schema}, nil)
 			if err != nil {
 				return err
 			}
@@ -46,7 +47,7 @@ Exit codes: 0 balanced, 3 findings are open or the sums differ, 5 no such run.`,
 			}
 			if a.Output == command.OutputJSONLines {
 				found := false
-				err := eachFinding(ctx, db, schema, report.RunID, kind, func(f ledger.Finding) (bool, error) {
+				err := eachFinding(ctx, db, c.Schema, report.RunID, kind, func(f ledger.Finding) (bool, error) {
 					if !all && f.State == reconciliation.FindingPart {
 						return false, nil
 					}
@@ -82,11 +83,11 @@ func newReconcileRuns(a *app) *cobra.Command {
 		Use:   "runs",
 		Short: "List the newest runs",
 		Args:  command.NoArgs,
-		RunE: a.onLedgerStore(func(ctx context.Context, l findings.Store, _ []string) error {
+		RunE: a.onTables(func(ctx context.Context, db *sql.DB, c config.Config, _ []string) error {
 			if limit < 1 || limit > reconciliation.MaxPage {
 				return command.Usage(fmt.Errorf("--limit %d must be between 1 and %d", limit, reconciliation.MaxPage))
 			}
-			runs, err := l.Runs(ctx, limit)
+			runs, err := findings.Runs(ctx, db, c.Schema, limit)
 			if err != nil {
 				return err
 			}

@@ -44,15 +44,15 @@ Exit codes: 5 no such topic is known, 6 events are unsent or unconsumed.`,
 			return completeBy(&by, options.DryRun)
 		},
 	}
-	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retire.Operator, args []string) error {
-		counted, err := o.ForgetTopic(ctx, args[0], options, by)
+	cmd.RunE = a.withRetentionOperator(func(ctx context.Context, o retire.Operator, topic string) error {
+		counted, err := o.ForgetTopic(ctx, topic, options, by)
 		if errors.Is(err, retire.ErrTopicInUse) {
 			return fmt.Errorf("%w\nLet the relay and the consumers finish, and reconcile if another service reads the topic. To give those events up, add --override", err)
 		}
 		if err != nil {
 			return err
 		}
-		report := forgetTopicReport{args[0], counted.Events, counted.Unsent, counted.Unconsumed, options.DryRun}
+		report := forgetTopicReport{topic, counted.Events, counted.Unsent, counted.Unconsumed, options.DryRun}
 		return a.Document(report, report.show)
 	})
 	cmd.Flags().BoolVar(&options.Override, "override", false, "retire the topic although events are unsent or unconsumed")

@@ -1,7 +1,7 @@
 -- Explains findings, and writes an audit entry. It takes those of the newest run that is done, and the open ones that this run lacks
 -- because an older program made it. The explanations also apply to later runs. Without a subject, it takes only open findings.
 -- $1 kind, $2 subject or null, $3 topic; '' = any kind or topic. $4 actor, $5 reason, $6 only count.
--- One row: how many there are, and the run. Indexes: ledger_finding_subject_key, ledger_history_current_key, ledger_explanation_pkey.
+-- One row: how many there are, and their digest. Indexes: ledger_finding_subject_key, ledger_history_current_key, ledger_explanation_pkey.
 with run as materialized (
   select id from {{schema}}.ledger_run where state = 'done' order by watermark desc limit 1
 ), listed as not materialized (
@@ -42,4 +42,4 @@ with run as materialized (
                  else jsonb_build_object('subject', $2::text, 'event_id', min(event_id)) end
     from found having count(*) > 0 and not $6::boolean
 )
-select count(*), coalesce((select id::text from run), '') from found
+select count(*), coalesce(sum(hashtextextended(concat_ws(' ', kind, subject, event_id), 0)), 0)::text from found
