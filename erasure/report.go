@@ -4,12 +4,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/millrace-go/millrace/internal/admin/confirmation"
 )
 
 // Report says what Erase did, or what a dry run would do.
 type Report struct {
 	// EventIDs lists the events and their copies, including those that were erased before.
 	EventIDs []string `json:"event_ids"`
+	// Confirm names those events. Pass it as Request.Confirm after a dry run.
+	Confirm string `json:"-"`
 	// Unknown lists the ids of the request that neither the tables nor the archives know.
 	Unknown []string `json:"unknown"`
 	// Erased counts the rows that lost content, by table. "archives" counts archived events.
@@ -55,14 +59,14 @@ type Remainder struct {
 func newReport() Report {
 	return Report{
 		EventIDs: []string{}, Unknown: []string{}, Erased: map[string]int64{}, Files: []string{}, Open: []Open{},
-		Withheld: map[string]int64{}, Remains: []Remainder{},
+		Withheld: map[string]int64{}, Remains: []Remainder{}, Confirm: confirmation.Of(),
 	}
 }
 
 // describe fills the report, except for its counts. An event that an earlier round has discarded stays in Open.
 func (e *erasing) describe(found events) {
 	r := &e.report
-	r.EventIDs = found.ids
+	r.EventIDs, r.Confirm = found.ids, confirmation.Of(found.ids...)
 	r.Unknown = slices.DeleteFunc(append([]string{}, e.EventIDs...), found.has)
 	listed := map[[2]string]bool{}
 	for _, o := range r.Open {

@@ -182,12 +182,16 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 	}
 	var rows, duplicates int64
 	var stay string
+	var going, allowed pq.StringArray
+	if p.only != nil {
+		allowed = slices.DeleteFunc(slices.Clone(places), func(place string) bool { return !p.only.allows(place) })
+	}
 	err := p.page(ctx, func(db postgres.Executor) error {
 		err := postgres.QueryRow(ctx, db, strings.ReplaceAll(p.query(inboxSQL), "{{lock}}", lock),
 			pair.consumer, pair.topic, pq.Array(places), p.belowFloor(rules.before), pq.Array(rules.states),
 			p.policy.Committed, pq.Array(next.partitions), pq.Array(next.offsets), rules.keepEvents, rules.duplicates, p.dry, rules.keepUnsent,
-			next.replaced, next.copied,
-		).Scan(&rows, &duplicates, &stay)
+			next.replaced, next.copied, allowed,
+		).Scan(&rows, &duplicates, &stay, &going)
 		if err != nil || rows == 0 || p.dry || !rules.record {
 			return err
 		}
@@ -196,6 +200,10 @@ func (p *pass) deleteRows(ctx context.Context, pair readPair, rules inboxRules, 
 	})
 	if err != nil {
 		return err
+	}
+	for _, row := range going {
+		place, eventID, _ := strings.Cut(row, " ")
+		p.planned.add(pair.consumer+" "+eventID, place)
 	}
 	p.result.Deleted["inbox"] += rows
 	p.result.Deleted["inbox_duplicate"] += duplicates

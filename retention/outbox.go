@@ -9,6 +9,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/process/guard"
+	"github.com/millrace-go/millrace/internal/retentionrule"
 )
 
 var (
@@ -66,6 +67,12 @@ func (p *pass) cleanOutbox(ctx context.Context) error {
 			} else {
 				run = 0
 			}
+			if j.verdict == "" && (p.planned != nil || p.only != nil) {
+				name := fmt.Sprint(j.shard, j.position)
+				if p.planned.add(name, name); !p.only.allows(name) {
+					j.verdict = retentionrule.KeptUnconfirmed
+				}
+			}
 			if j.verdict != "" {
 				p.result.keep(j.verdict, 1)
 				continue
@@ -82,7 +89,7 @@ func (p *pass) cleanOutbox(ctx context.Context) error {
 		if len(page) == 0 || run >= youngRun {
 			return p.deleteEvents(ctx, next)
 		}
-		if among == p.config.BatchSize && going > among/2 && !p.dry && !p.readsEvents() {
+		if among == p.config.BatchSize && going > among/2 && !p.dry && p.only == nil && !p.readsEvents() {
 			if err := p.deleteEvents(ctx, next); err != nil {
 				return err
 			}

@@ -53,6 +53,9 @@ type pass struct {
 	overrides bool // the user has overruled all other cleaners
 	probing   bool // a dry run that ends at the first row that it would delete
 
+	planned *selection // collects what a dry run would delete, for Config.Confirm
+	only    *selection // what Config.Confirm has accepted
+
 	dry    bool
 	asOf   time.Time // zero = now
 	cuts   cuts

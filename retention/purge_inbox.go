@@ -62,7 +62,7 @@ func (c *Cleaner) PurgeInbox(ctx context.Context, config PurgeConfig, by inbox.B
 		if err := p.respectOthers(ctx, parts); err != nil || p.cuts.inbox == nil {
 			return err
 		}
-		if !config.DryRun {
+		if !p.dry {
 			_, err := postgres.Exec(ctx, p.db, p.query(purgeBeginSQL), by.Actor, by.Reason, age, p.config.Inbox.Milliseconds(), before)
 			if err != nil {
 				return err
@@ -89,7 +89,7 @@ type PurgeConfig struct {
 	// OlderThan is the minimum time since an event took effect. It is required.
 	OlderThan time.Duration
 	// AsOf is the time at which ages are measured. A zero or future time means the current time. Pass the AsOf of a dry run to
-	// delete the rows that it counted.
+	// delete no younger rows than it counted. See also Config.Confirm.
 	AsOf time.Time
 	// Override allows deleting rows younger than Config.Inbox. A duplicate of their events then takes effect again.
 	Override bool

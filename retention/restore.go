@@ -8,7 +8,6 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"slices"
 	"time"
 
@@ -66,6 +65,9 @@ type RestoreConfig struct {
 	DryRun bool
 	// OnProgress is optional. Restore calls it after each batch, with the counts so far.
 	OnProgress func(Restored)
+	// Confirm is optional. With it, Restore first makes a dry run, and an error of Confirm ends it. It then adds only the events of that
+	// dry run. A dry run calls Confirm too. Two digests are equal if they are for the same events.
+	Confirm func(plan Restored, digest string) error
 }
 
 func (c *RestoreConfig) setDefaults() {
@@ -128,12 +130,32 @@ func Restore(ctx context.Context, db *sql.DB, config RestoreConfig, by inbox.By)
 	if err != nil {
 		return Restored{}, fmt.Errorf("retention: restore: %w", err)
 	}
-	r := &restoring{db: db, config: config, seed: maphash.MakeSeed(), counted: map[uint64]struct{}{}}
+	r := &restoring{db: db, config: config}
+	if config.Confirm != nil {
+		plan := &restoring{db: db, config: config, planned: newSelection(config.DryRun)}
+		plan.config.DryRun = true
+		planned, err := plan.files(ctx, manifests)
+		if err == nil {
+			err = guard.Call(nil, "Confirm", func() error { return config.Confirm(planned, fmt.Sprint(plan.planned.sum)) })
+		}
+		if config.DryRun {
+			return planned, err
+		}
+		if err != nil {
+			return Restored{}, err
+		}
+		r.only = plan.planned
+	}
 	if !config.DryRun {
 		if _, err := postgres.Exec(ctx, db, r.query(restoreAuditSQL), by.Actor, by.Reason, config.Archive); err != nil {
 			return Restored{}, fmt.Errorf("retention: restore: audit: %w", err)
 		}
 	}
+	return r.files(ctx, manifests)
+}
+
+func (r *restoring) files(ctx context.Context, manifests []archive.Manifest) (Restored, error) {
+	r.counted = newSelection(false)
 	for _, m := range manifests {
 		if err := r.file(ctx, m); err != nil {
 			return r.restored, fmt.Errorf("retention: restore: %w", err)
@@ -163,8 +185,9 @@ type restoring struct {
 	db       *sql.DB
 	config   RestoreConfig
 	restored Restored
-	seed     maphash.Seed
-	counted  map[uint64]struct{} // hashed event_ids of a dry run; a batch that stayed after archiving is archived twice
+	counted  *selection // by a dry run; a batch that stayed after archiving is archived twice
+
+	planned, only *selection // as in pass
 }
 
 // maxRestoreBytes limits the size of a batch. A batch has at least one event.
@@ -207,20 +230,16 @@ func (r *restoring) wanted(ctx context.Context, tx *sql.Tx, lines [][]byte) (wan
 		switch {
 		case marked[n] || erased[id]:
 			r.restored.Erased++
-		case r.config.DryRun && !r.firstCount(id):
+		case r.config.DryRun && r.counted.allows(id), !r.only.allows(id): // the plan has found the latter present
 			r.restored.Present++
 		default:
 			wanted = append(wanted, lines[n])
+			if r.config.DryRun {
+				r.counted.add(id, id)
+			}
 		}
 	}
 	return wanted, nil
-}
-
-func (r *restoring) firstCount(eventID string) bool {
-	id := maphash.String(r.seed, eventID)
-	_, again := r.counted[id]
-	r.counted[id] = struct{}{}
-	return !again
 }
 
 func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
@@ -234,16 +253,19 @@ func (r *restoring) batch(ctx context.Context, lines [][]byte) error {
 			return err
 		}
 		records := "[" + string(bytes.Join(lines, []byte(","))) + "]"
-		var present int64
+		var missing pq.StringArray
 		var different string
-		if err := tx.QueryRowContext(ctx, r.query(restoreCheckSQL), records).Scan(&present, &different); err != nil {
+		if err := tx.QueryRowContext(ctx, r.query(restoreCheckSQL), records).Scan(&missing, &different); err != nil {
 			return fmt.Errorf("compare: %w", err)
 		}
 		if different != "" {
 			return fmt.Errorf("event %s: %w", different, retentionrule.ErrDifferent)
 		}
 		if r.config.DryRun {
-			rows = int64(len(lines)) - present
+			for _, id := range missing {
+				r.planned.add(id, id)
+			}
+			rows = int64(len(missing))
 			return nil
 		}
 		rows, err = r.add(ctx, tx, lines, records)

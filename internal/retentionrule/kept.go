@@ -15,4 +15,5 @@ const (
 	KeptNotCommitted = "not_committed" // its consumer's offset or cursor has not passed it, or a record that may be its copy
 	KeptEvent        = "event_kept"    // its event is still in the outbox, or another topic's message with its UUID has a row
 	KeptLocked       = "locked"        // somebody else had it locked, or changed it
+	KeptUnconfirmed  = "not_confirmed" // it could go, but the confirmed dry run did not have it
 )

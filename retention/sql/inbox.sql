@@ -6,8 +6,9 @@
 -- $12 keeps rows whose event was unsent at $4, because they must recognise its later record.
 -- $13 the result of inbox_replaced.sql.
 -- $14 the time from which rows may have an unread copy, or null.
+-- $15 the places of the confirmed rows among $3, or null for all.
 -- {{lock}} locks the rows, except in a dry run.
--- One row: rows deleted, duplicates deleted, and JSON with the reasons for keeping rows.
+-- One row: rows deleted, duplicates deleted, JSON with the reasons for keeping rows, and with $11 the place and event_id of each row that may go.
 -- Indexes: inbox_pkey, outbox_pkey, outbox_receipt_batch_pkey, inbox_duplicate_event_idx.
 with page as materialized (
   select ctid as tid, consumer, topic, event_id, state, created_at, updated_at, kafka_partition, kafka_offset, {{owed}} as owed
@@ -38,6 +39,7 @@ with page as materialized (
               -- Only this row leads a redelivery to the row of another topic's message with the same UUID.
               when (select true from {{schema}}.inbox i, (select p.event_id as uuid) e
                      where i.consumer = (select $1::text) and {{topic_ids}} order by i.event_id limit 1) then 'event_kept'
+              when $15::text is not null and p.tid not in (select unnest($15::text::tid[])) then 'not_confirmed'
               else '' end as verdict
     from page p
    where p.consumer = $1::text and p.topic = $2::text
@@ -57,4 +59,5 @@ with page as materialized (
 )
 select (select count(*) from going), (select count(*) from duplicate),
        (select coalesce(jsonb_object_agg(verdict, n), '{}')::text
-          from (select verdict, count(*) as n from judged where verdict <> '' group by verdict) k)
+          from (select verdict, count(*) as n from judged where verdict <> '' group by verdict) k),
+       array(select tid::text || ' ' || event_id from judged where verdict = '' and $11::boolean)::text
