@@ -143,6 +143,7 @@ func (j *job) examineConsumer(ctx context.Context, earlyf func(string, ...any)) 
 		m.reportOpen(earlyf)
 	} else {
 		m.reportOpen(j.report.problemf)
+		j.stoppedAt = old.next
 	}
 	j.report.Pending, j.report.Importable, j.report.DeadLetters = m.missing+m.dead, m.missing+m.dead, m.dead
 	if m.mismatched > 0 {

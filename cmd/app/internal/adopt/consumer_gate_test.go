@@ -199,3 +199,24 @@ func TestKilledImportOfAConsumerCanBeRepeated(t *testing.T) {
 	require.Equal(testkit.Promise(t), "a dead, b dead, c done", s.value(rows))
 	require.EqualValues(t, 3, s.committed(s.group))
 }
+
+func TestAConfirmationForOneRecordImportsNoOther(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, queue)
+	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	for partition := range int32(2) {
+		require.NoError(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: s.topic, Partition: partition}).FirstErr())
+	}
+	commit := func(first, second int64) {
+		var offsets kadm.Offsets
+		offsets.AddOffset(s.topic, 0, first, -1)
+		offsets.AddOffset(s.topic, 1, second, -1)
+		require.NoError(t, ask.Kafka(client).CommitAllOffsets(t.Context(), s.group, offsets))
+	}
+	commit(1, 0)
+	previewed := s.confirmed("1", s.ofConsumer("import")...)
+	commit(0, 1)
+	s.run(6, previewed...)
+	require.Equal(t, "0", s.value("count(*) from millrace.inbox"))
+	s.run(0, s.confirmed("1", s.ofConsumer("import")...)...)
+}

@@ -43,7 +43,8 @@ type job struct {
 	admin      *ask.Admin
 	shards     int
 	report     *report
-	earlier    []source // in a dry run, the tables that the command would change before this one
+	stoppedAt  map[int32]int64 // the old group's offsets, unless it is still reading
+	earlier    []source        // in a dry run, the tables that the command would change before this one
 }
 
 func (j *job) sql(template string) string { return postgres.Statement(template, j.config.Schema) }
@@ -86,10 +87,13 @@ func (j *job) proceed() (bool, error) {
 	return err == nil && !j.confirmation.DryRun, err
 }
 
-// confirm compares --confirm with an examination, or offers its value in a dry run. The value names the consumer or the tables, with the
-// number of pending rows in each.
+// confirm compares --confirm with an examination, or offers its value in a dry run. The value names a consumer's records by their
+// topic, group and offsets. It names a table only with its number of pending rows, because a table moves whole, with all later rows.
 func (j *job) confirm(examined *report) error {
-	facts := []string{j.consumer}
+	var facts []string
+	if j.consumer != "" {
+		facts = []string{j.consumer, j.topics[0], j.group, fmt.Sprint(j.stoppedAt)}
+	}
 	for _, t := range examined.Tables {
 		facts = append(facts, t.Table, strconv.FormatInt(t.Pending, 10))
 	}
