@@ -47,7 +47,7 @@ func TestEventsAreFoundAndErrorsSayTheirKind(t *testing.T) {
 	require.Equal(t, "quarantined x", written.State+" "+string(written.Payload))
 	totals, err := client.OutboxTotals(ctx)
 	require.NoError(t, err)
-	require.EqualValues(t, 1, totals.Quarantined)
+	require.EqualValues(t, 1, totals.Events["quarantined"])
 
 	discard := client.Discard(admintype.Selection{Events: []inbox.Ref{unknown, a}})
 	preview, err := discard.Preview(ctx)

@@ -42,12 +42,9 @@ type EventDetail struct {
 
 // Totals has the number of events in each state.
 type Totals struct {
-	Pending, Claimed                                     int64 // not sent yet; a claimed event has a relay that is about to send it
-	Retrying, Blocked, Quarantined, Scheduled, Discarded int64 // parked
-	Sent                                                 int64
-
-	// OldestPending is the age of the oldest pending or claimed event, or 0 if there is none.
-	OldestPending time.Duration
+	// Events is keyed by state. Events that are "pending" or "claimed" are not sent yet, and a claimed one has a relay that is about to
+	// send it. The other keys are "sent", and the states of ParkedEvent.
+	Events map[string]int64
 
 	// Oldest has the age of the oldest event for each state that has events, except "sent". A parked event's age counts from when
 	// it was parked, a scheduled event's from when it was due.

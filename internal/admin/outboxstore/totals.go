@@ -23,7 +23,7 @@ var (
 // do not call it every second. In a large outbox, prefer Unsent.
 func (r Reader) Stats(ctx context.Context) (admintype.Totals, error) { return r.stats(ctx, true) }
 
-// Unsent is Stats without the count of sent events, so its cost does not grow with the history. Totals.Sent is 0.
+// Unsent is Stats without the count of sent events, so its cost does not grow with the history.
 func (r Reader) Unsent(ctx context.Context) (admintype.Totals, error) { return r.stats(ctx, false) }
 
 func (r Reader) stats(ctx context.Context, sent bool) (admintype.Totals, error) {
@@ -42,11 +42,7 @@ func (r Reader) stats(ctx context.Context, sent bool) (admintype.Totals, error) 
 }
 
 func (r Reader) totals(ctx context.Context, db postgres.Querier, sent bool) (admintype.Totals, error) {
-	t := admintype.Totals{Oldest: map[string]time.Duration{}}
-	counts := map[string]*int64{
-		"pending": &t.Pending, "claimed": &t.Claimed, "retrying": &t.Retrying, "blocked": &t.Blocked,
-		"quarantined": &t.Quarantined, "scheduled": &t.Scheduled, "discarded": &t.Discarded, "sent": &t.Sent,
-	}
+	t := admintype.Totals{Events: map[string]int64{}, Oldest: map[string]time.Duration{}}
 	err := postgres.Each(ctx, db, r.sql(outboxdb.TotalsSQL), []any{sent}, func(scan postgres.Scan) error {
 		var (
 			state string
@@ -56,7 +52,7 @@ func (r Reader) totals(ctx context.Context, db postgres.Querier, sent bool) (adm
 		if err := scan(&state, &n, &age); err != nil {
 			return err
 		}
-		*counts[state] = n
+		t.Events[state] = n
 		if age.Valid {
 			t.Oldest[state] = time.Duration(age.Int64) * time.Millisecond
 		}
@@ -65,7 +61,6 @@ func (r Reader) totals(ctx context.Context, db postgres.Querier, sent bool) (adm
 	if err != nil {
 		return admintype.Totals{}, outboxdb.Explain(err)
 	}
-	t.OldestPending = max(t.Oldest["pending"], t.Oldest["claimed"])
 	if t.Paused, err = outboxdb.Rows(ctx, db, r.sql(operatorPausesSQL), scanPause); err != nil {
 		return admintype.Totals{}, err
 	}
