@@ -12,11 +12,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/base/sentinel"
+	"github.com/millrace-go/millrace/internal/base/kind"
 )
 
 // ErrChanged means that the events of a change are not those that were confirmed.
-var ErrChanged = sentinel.New(sentinel.UnexpectedCount, "the events differ from the preview")
+var ErrChanged = kind.Conflict.New("the events differ from the preview")
 
 // Any confirms whatever events are selected.
 const Any = "any"

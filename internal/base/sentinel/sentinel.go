@@ -10,11 +10,10 @@ type Meaning int
 
 // The meanings that more than one package has an error for.
 const (
-	Closed          Meaning = iota // the component was closed
-	NoTx                           // the context carries no transaction
-	NotFound                       // the event, run or replay does not exist
-	OutcomeUnknown                 // COMMIT was not confirmed
-	UnexpectedCount                // a bulk change would touch another number of events than was confirmed
+	Closed         Meaning = iota // the component was closed
+	NoTx                          // the context carries no transaction
+	NotFound                      // the event, run or replay does not exist
+	OutcomeUnknown                // COMMIT was not confirmed
 )
 
 // New returns an error that errors.Is matches with every other error of the same meaning.
@@ -31,5 +30,5 @@ func (s *sentinel) Is(target error) bool {
 	if other, ok := target.(*sentinel); ok {
 		return other.meaning == s.meaning
 	}
-	return s.meaning == NotFound && target == kind.NotFound || s.meaning == UnexpectedCount && target == kind.Conflict
+	return s.meaning == NotFound && target == kind.NotFound
 }
