@@ -23,7 +23,7 @@ var functions = template.FuncMap{
 	"outcome": outcome[int64], "parkedAgain": parkedAgain[int64], "tone": tone, "short": short, "visible": visible,
 	"ago":   func(t time.Time) string { return prose.Span(max(time.Since(t), time.Second)) + " ago" },
 	"words": words, "tick": tick, "isText": postgres.IsText,
-	"plain": plain, "sentence": sentence, "afterState": afterState,
+	"plain": plain, "sentence": sentence, "afterState": afterState, "results": results,
 	"list": func(values ...string) []string { return values },
 }
 

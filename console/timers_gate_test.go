@@ -34,7 +34,7 @@ func TestManyTimersAreReadInBoundedSteps(t *testing.T) {
 	}
 	for _, clues := range []inspection.Clues{{Key: "cart-1"}, {Aggregate: "cart/c1"}} {
 		require.Less(t, rowsRead(func() {
-			found, err := inspection.Timers{DB: s.db, Schema: "millrace", Clues: clues, Limit: 50}.Find(t.Context()) // it has time for one step
+			found, err := inspection.Query{DB: s.db, Schema: "millrace", Clues: clues, Limit: 50}.Timers(t.Context()) // it has time for one step
 			require.NoError(t, err)
 			require.Len(t, found.Timers, 1, "an index leads to the oldest timer")
 		}), 1100)

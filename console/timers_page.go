@@ -4,20 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"net/http"
 	"net/url"
 	"strconv"
-	"time"
 
 	"github.com/millrace-go/millrace/internal/admin/inspection"
 	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
-const (
-	// timersTimeout is how long a search reads timers. It leaves most of a page's time to the events.
-	timersTimeout = time.Second
-	maxSeries     = 1000
-)
+const maxSeries = 1000
 
 type timersPage struct {
 	Timers []timers.Timer
@@ -71,37 +65,12 @@ const timersFrom = "timers_after"
 // OnlyTimers reports whether the page continues a search of timers.
 func (p *page) OnlyTimers() bool { return p.Query.Has(timersFrom) || p.posted.Has(timersFrom) }
 
-// findTimers runs a search of timers for a page that was asked for with the form. Later pages of events have no timers.
-func (c *console) findTimers(ctx context.Context, form url.Values, search inspection.Timers) (v foundTimers, err error) {
-	switch from := form.Get(timersFrom); {
-	case from != "":
-		if search.From, err = strconv.ParseInt(from, 10, 64); err != nil || search.From < 1 {
-			return v, errBadPlace
-		}
-	case form.Get("after") != "":
-		return v, nil
-	}
-	search.DB, search.Schema, search.Limit, search.Timeout = c.db, c.config.Schema, pageRows, timersTimeout
-	found, err := search.Find(ctx)
-	if v.Timers = found.Timers; found.Next > 0 {
+// timersOf returns the timers of a page that was asked for with the form.
+func timersOf(found inspection.FoundTimers, form url.Values) foundTimers {
+	v := foundTimers{Timers: found.Timers}
+	if found.Next > 0 {
 		v.Further = maps.Clone(form)
 		v.Further.Set(timersFrom, strconv.FormatInt(found.Next, 10))
 	}
-	return v, err
-}
-
-// eventOfTimer leads from the page of an unknown id to the timer that will write this event, if there is one.
-func (c *console) eventOfTimer(ctx context.Context, p *page, id string) error {
-	if id == "" {
-		return refusal{http.StatusNotFound, "This link names no event."}
-	}
-	found, err := c.findTimers(ctx, url.Values{}, inspection.Timers{EventID: id})
-	switch {
-	case err != nil:
-		return err
-	case len(found.Timers) > 0:
-		p.redirect = link("search", "q", id)
-		return nil
-	}
-	return c.eventByUUID(ctx, p, id)
+	return v
 }

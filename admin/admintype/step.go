@@ -8,9 +8,9 @@ import (
 // Step is one step in the history of an event, or its current state.
 type Step struct {
 	At        time.Time `json:"at"`
-	EventID   string    `json:"event_id,omitempty"` // only if the step belongs to an event that follows from the traced one
+	EventID   string    `json:"event_id,omitempty"` // only if it differs from the id that was asked for
 	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
-	Source    string    `json:"source"`             // outbox, kafka, log, broker, inbox, call, replay or operator
+	Source    string    `json:"source"`             // outbox, kafka, log, broker, inbox, call, replay, operator or timer
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`
 	Topic     string    `json:"topic,omitempty"`
@@ -31,9 +31,6 @@ type Step struct {
 	// Why has what the other fields do not say, such as why a replay left the event out.
 	Why string `json:"-"`
 }
-
-// Sent reports whether the step is the event's receipt.
-func (s Step) Sent() bool { return s.Source == "kafka" || s.Source == "log" || s.Source == "broker" }
 
 // Details describes the step in one line.
 func (s Step) Details() string {

@@ -17,12 +17,12 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-func payloadsWith(db *sql.DB, text string) inspection.Payloads {
-	return inspection.Payloads{DB: db, Schema: "millrace", Text: text, Limit: 100, Timeout: time.Hour}
+func payloadsWith(db *sql.DB, text string) inspection.Query {
+	return inspection.Query{DB: db, Schema: "millrace", Text: text, Limit: 100, Timeout: time.Hour}
 }
 
 // findAll continues a search to its end.
-func findAll(t *testing.T, search inspection.Payloads) (ids []string) {
+func findAll(t *testing.T, search inspection.Query) (ids []string) {
 	t.Helper()
 	for {
 		found, err := search.Find(t.Context())
@@ -77,7 +77,7 @@ func TestAContinuedSearchFindsEachEventOnce(t *testing.T) {
 	whole := payloadsWith(db, "4711")
 	single, hurried := whole, whole
 	single.Limit, hurried.Timeout = 1, time.Nanosecond
-	for _, search := range []inspection.Payloads{whole, single, hurried} {
+	for _, search := range []inspection.Query{whole, single, hurried} {
 		found := findAll(t, search)
 		require.ElementsMatch(t, all, found)
 		require.Equal(t, own, found[len(found)-len(own):])

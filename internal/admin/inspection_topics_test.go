@@ -63,10 +63,10 @@ func TestASearchOfPayloadsFindsEachEventOfAnotherProducerOnce(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.erased_event (event_id) values ($1)`, receive(t, db, wanted[6], "u-3000", "done"))
 
 	whole := payloadsWith(testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Operator)), "4711")
-	whole.Kafka = kafka.Connection{Brokers: testkit.Kafka(t)}
+	whole.Kafka = inspection.Given(kafka.Connection{Brokers: testkit.Kafka(t)})
 	single, hurried := whole, whole
 	single.Limit, hurried.Timeout, hurried.DB = 1, time.Nanosecond, db
-	for _, search := range []inspection.Payloads{whole, single, hurried} {
+	for _, search := range []inspection.Query{whole, single, hurried} {
 		require.ElementsMatch(t, all, findAll(t, search))
 	}
 
@@ -124,12 +124,12 @@ func TestASearchLeavesOutAbortedRecordsAndOutlastsAKafkaThatIsDown(t *testing.T)
 		}
 	}
 	search := payloadsWith(db, "4711")
-	search.Kafka.Brokers = testkit.Kafka(t)
+	search.Kafka = inspection.Given(kafka.Connection{Brokers: testkit.Kafka(t)})
 	require.Equal(t, []string{"commits-true"}, findAll(t, search))
 
 	down, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	search.Kafka.Brokers = []string{down.Addr().String()}
+	search.Kafka = inspection.Given(kafka.Connection{Brokers: []string{down.Addr().String()}})
 	require.NoError(t, down.Close())
 	receive(t, db, plainRecord(topic, "failed", "order 4711"), "failed", "dead")
 	found, err := search.Find(t.Context())
@@ -157,14 +157,14 @@ func TestTheLookupOfAnUnknownIDSoonGivesUpASilentKafka(t *testing.T) {
 		return silent, nil
 	}}.Find(t.Context(), "unknown")
 	require.NoError(t, err)
-	require.Equal(t, []string{"payments"}, found.Kafka.Unsearched.Topics())
+	require.Equal(t, []string{"payments"}, found.Unsearched.Topics())
 	require.Less(t, time.Since(asked), 9*time.Second)
 }
 
 func TestAContinuedSearchOfTopicsNeedsTheRightToReadPayloads(t *testing.T) {
 	t.Parallel()
 	_, dsn := testkit.MigratedDatabase(t)
-	peer := inspection.Search{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Peer)), Schema: postgres.DefaultSchema}
-	_, err := inspection.Topics{Search: peer, Text: "4711", UUIDs: []string{"u-1"}, Limit: 1, From: "k0k"}.Find(t.Context())
+	peer := inspection.Source{DB: testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Peer)), Schema: postgres.DefaultSchema}
+	_, err := inspection.Query{Source: peer, Text: "4711", Clues: inspection.Clues{UUID: "u-1"}, Limit: 1, From: "k0k"}.Find(t.Context())
 	require.ErrorIs(t, err, inspection.ErrPayloadsHidden)
 }

@@ -10,12 +10,9 @@ import (
 )
 
 // readCalls adds the calls that have an outcome or are still being attempted. NewHistory has added the unknown ones.
-func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) error {
-	recorded, err := calls.OfEvent(ctx, db, schema, "", r.EventID)
-	if err != nil {
-		return err
-	}
-	for _, c := range recorded {
+func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) (err error) {
+	r.Recorded, err = calls.OfEvent(ctx, db, schema, "", r.EventID)
+	for _, c := range r.Recorded {
 		switch {
 		case c.DoneAt != nil:
 			r.addCall("call done", *c.DoneAt, c.Consumer, c.Step, c.Key)
@@ -23,8 +20,7 @@ func (r *History) readCalls(ctx context.Context, db *sql.DB, schema string) erro
 			r.addCall("call begun", c.BegunAt, c.Consumer, c.Step, c.Key)
 		}
 	}
-	r.sort()
-	return nil
+	return err
 }
 
 func (r *History) addCall(what string, at time.Time, consumer, step, key string) {

@@ -1,8 +1,8 @@
 package inspection
 
 import (
-	"cmp"
 	"context"
+	"database/sql"
 	_ "embed"
 	"fmt"
 
@@ -21,12 +21,9 @@ const derivedCopiesSQL = `select id_prefix from {{schema}}.outbox_copy where ori
 const maxPoisonCopies = 20
 
 // readAllPoisonCopies includes the copies with derived ids, unless the role may not read outbox_copy.
-func (r *History) readAllPoisonCopies(ctx context.Context, db postgres.Querier, schema string) error {
-	if !postgres.IsText(r.EventID) {
-		return nil
-	}
-	derived, err := collect[string](ctx, Search{DB: db, Schema: cmp.Or(schema, postgres.DefaultSchema)}, derivedCopiesSQL, r.EventID)
-	if err != nil && postgres.State(err) != postgres.InsufficientPrivilege {
+func (r *History) readAllPoisonCopies(ctx context.Context, db *sql.DB, schema string) error {
+	derived, err := collect[string](ctx, Search{DB: db, Schema: schema}, derivedCopiesSQL, r.EventID)
+	if unlessForbidden(err) != nil {
 		return err
 	}
 	return r.ReadPoisonCopies(ctx, db, schema, derived...)
@@ -35,11 +32,7 @@ func (r *History) readAllPoisonCopies(ctx context.Context, db postgres.Querier, 
 // ReadPoisonCopies adds a step for each poison copy of the event. Its inbox row says only done, because PoisonQueue acks.
 // It finds a copy with a derived id only by its prefix. In a peer, such a copy appears among the events that this one has caused.
 func (r *History) ReadPoisonCopies(ctx context.Context, db postgres.Querier, schema string, derived ...string) error {
-	if !postgres.IsText(r.EventID) {
-		return nil
-	}
-	defer r.sort()
-	statement := postgres.Statement(poisonCopiesSQL, cmp.Or(schema, postgres.DefaultSchema))
+	statement := postgres.Statement(poisonCopiesSQL, schema)
 	prefixes := append(pq.StringArray{header.CopyPrefix(r.EventID)}, derived...)
 	return postgres.Each(ctx, db, statement, []any{r.EventID, prefixes, maxPoisonCopies}, func(scan postgres.Scan) error {
 		var (

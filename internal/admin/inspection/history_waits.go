@@ -33,7 +33,7 @@ type Wait struct {
 	At       *time.Time `json:"at,omitempty"`
 
 	Cause   string `json:"-"` // where to look: at "outbox", "consumers" or "jobs"; or ""
-	Evident bool   `json:"-"` // it only repeats what the History has
+	evident bool   // it only repeats what the History has
 }
 
 // String returns the whole sentence.
@@ -45,6 +45,27 @@ func (w Wait) String() string {
 		return w.Why + " " + w.EventID
 	}
 	return w.Why
+}
+
+// Explain sets Waits to the reasons that say more than the rest of the history.
+func (r *History) Explain(ctx context.Context, db *sql.DB, schema string) error {
+	waits, err := r.ReadWaits(ctx, db, schema)
+	r.Waits = slices.DeleteFunc(waits, func(w Wait) bool { return w.evident })
+	return err
+}
+
+// Ahead returns Absent and Waits as steps without a time.
+func (r *History) Ahead() (steps []Step) {
+	for _, a := range r.Absent {
+		why := map[string]string{Awaiting: "the consumer has no result yet", "waived": "an operator has said that the event need not wait for the consumer"}
+		steps = append(steps, Step{
+			Source: "inbox", What: a.State, Consumer: a.Consumer, Why: cmp.Or(why[a.State], "the consumer began after the event, which does not wait for it"),
+		})
+	}
+	for _, w := range r.Waits {
+		steps = append(steps, Step{What: "waits", Consumer: w.Consumer, Why: w.String()})
+	}
+	return steps
 }
 
 // ReadWaits returns why the event waits: in the outbox, in the inbox, and for consumers that have not received it.
@@ -78,7 +99,7 @@ func (r *History) ReadWaits(ctx context.Context, db *sql.DB, schema string) ([]W
 		}
 	}
 	for _, a := range absent {
-		waits = append(waits, Wait{Consumer: a.Consumer, Why: "No result from " + a.Consumer + paused[a.Consumer], Cause: "consumers", Evident: paused[a.Consumer] == ""})
+		waits = append(waits, Wait{Consumer: a.Consumer, Why: "No result from " + a.Consumer + paused[a.Consumer], Cause: "consumers", evident: paused[a.Consumer] == ""})
 	}
 	return waits, nil
 }
@@ -127,7 +148,7 @@ func (r *History) waitsInOutbox(ctx context.Context, db *sql.DB, schema string) 
 		waits = append(waits, Wait{Why: "It is a delayed event, and due at", At: new(e.DeliverAt.UTC())})
 	}
 	if waits == nil {
-		waits = append(waits, Wait{Why: "Not sent yet", Evident: true})
+		waits = append(waits, Wait{Why: "Not sent yet", evident: true})
 	}
 	return waits, nil
 }

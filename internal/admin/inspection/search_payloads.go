@@ -12,7 +12,6 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/kafka"
 )
 
 var (
@@ -59,66 +58,42 @@ const maxListed = 100_000
 // timeMargin widens the positions of a period, because positions grow only roughly with time.
 const timeMargin = 10_000
 
-// Payloads finds the events whose payload contains a text. Each step has a short transaction of its own, so a search
-// delays no vacuum and no migration. An erased event has no payload. No error has the text.
-type Payloads struct {
-	DB     *sql.DB
-	Schema string
-	Kafka  kafka.Connection // without brokers, the result names the topics that it lacks
-	Text   string
-	Filter Filter
-	Limit  int // of events
-
-	From     string        // the Next of an earlier search, or "" to begin
-	Timeout  time.Duration // no further step begins after it
-	Progress func(Found)   // if set, it is called after each step
-}
-
-// Found is the result of a search of payloads.
-type Found struct {
-	Events  []Event    // the newest first
-	Next    string     // where to continue, or "" if everything was read
-	Reached *time.Time // every later event was read; nil until the failed events are read, and at the end
-
-	InTopics   bool // the search has come to the topics, and Reached is about them
-	Unsearched Unsearched
-}
-
-// Find reads the failed events of the inbox, then the outbox from its newest event backwards, and then ForeignTopics. It ends when it has
-// Limit events, or after Timeout. With an error, it still returns the result of the finished steps.
-func (p Payloads) Find(ctx context.Context) (Found, error) {
-	at, err := parsePlace(p.From)
+// inPayloads reads the failed events of the inbox, then the outbox from its newest event backwards, and then ForeignTopics. It ends when
+// it has Limit events, or after Timeout. Each step has a short transaction of its own, so a search delays no vacuum and no migration.
+// An erased event has no payload.
+func (q Query) inPayloads(ctx context.Context) (Found, error) {
+	at, err := parsePlace(q.From)
 	if err != nil {
 		return Found{}, err
 	}
-	w := p.walkFrom(at)
-	if err := p.search().checkPayloadRights(ctx); err != nil {
+	w := q.walkFrom(at)
+	if err := q.search().checkPayloadRights(ctx); err != nil {
 		return Found{}, err
 	}
-	if w.topics, err = p.search().ForeignTopics(ctx, p.Filter.Topic); err != nil {
+	if w.topics, err = q.search().ForeignTopics(ctx, q.Filter.Topic); err != nil {
 		return Found{}, err
 	}
-	deadline := time.Now().Add(p.Timeout)
+	deadline := time.Now().Add(q.Timeout)
 	if at.Part != inTopics {
 		err = w.run(ctx, deadline)
 	}
 	if err != nil || w.found.Next != "" || len(w.topics) == 0 {
-		slices.SortStableFunc(w.found.Events, NewestFirst)
+		slices.SortStableFunc(w.found.Events, newestEventFirst)
 		return w.found, err
 	}
 	if at.Part != inTopics {
 		w.at = place{Part: inTopics, failedAt: w.at.failedAt}
 	}
-	topics := Topics{Search: p.search(), Kafka: p.Kafka, Text: p.Text, Filter: p.Filter, Limit: p.Limit, Timeout: time.Until(deadline), Progress: p.Progress}
-	return topics.walk(ctx, w.topics, w.at, w.found, at.Part == inTopics)
+	q.Timeout = time.Until(deadline)
+	return q.throughTopics(w.found).run(ctx, w.topics, w.at, at.Part == inTopics)
 }
 
 // Among returns those of the ids whose events contain the text. It uses only DB, Schema and Text.
-func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, err error) {
-	if err := p.search().checkPayloadRights(ctx); err != nil {
+func (q Query) Among(ctx context.Context, ids []string) (matches []string, err error) {
+	if err := q.search().checkPayloadRights(ctx); err != nil {
 		return nil, err
 	}
-	w := p.walkFrom(place{})
+	w := q.walkFrom(place{})
 	for len(ids) > 0 {
 		err := w.sized(ctx, maxInboxStep, func() error {
 			step := ids[:min(w.size, len(ids))]
@@ -135,8 +110,6 @@ func (p Payloads) Among(ctx context.Context, ids []string) (matches []string, er
 	return matches, nil
 }
 
-func (p Payloads) search() Search { return Search{DB: p.DB, Schema: p.Schema} }
-
 func (s Search) checkPayloadRights(ctx context.Context) error {
 	_, err := collect[bool](ctx, s, mayReadPayloadsSQL)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
@@ -145,16 +118,16 @@ func (s Search) checkPayloadRights(ctx context.Context) error {
 	return err
 }
 
-// walk is one run of Find.
+// walk is one search through payloads.
 type walk struct {
-	Payloads
+	Query
 
 	text   []any // the parameters of payload_text.sql
 	at     place
 	size   int           // rows of the next step
 	took   time.Duration // by the last statement on payloads, without the step's other round trips
 	first  int64         // the position at which the filter's period begins
-	unread Unread        // once the walk is in the outbox
+	unread unread        // once the walk is in the outbox
 	topics []string      // to read after the outbox
 	found  Found
 
@@ -162,8 +135,8 @@ type walk struct {
 	listedLast bool        // no row follows those
 }
 
-func (p Payloads) walkFrom(at place) *walk {
-	return &walk{Payloads: p, text: new(newWantedText(p.Text)).args(), at: at, size: firstStep}
+func (q Query) walkFrom(at place) *walk {
+	return &walk{Query: q, text: new(newWantedText(q.Text)).args(), at: at, size: firstStep}
 }
 
 // failedRow names a dead, parked or blocked row of the inbox.
@@ -250,7 +223,7 @@ func (w *walk) stepInbox(ctx context.Context) error {
 		}
 		consumers, ids = append(consumers, row.consumer), append(ids, row.id)
 	}
-	matches, err := readPayloads(ctx, w, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadFailedSQL, w.Filter.Args(consumers, ids)...)
+	matches, err := readPayloads(ctx, w, postgres.IndexScans, func(id *string) []any { return []any{id} }, payloadFailedSQL, w.Filter.args(consumers, ids)...)
 	if err != nil {
 		return err
 	}
@@ -294,10 +267,10 @@ func (w *walk) stepOutbox(ctx context.Context) error {
 		id       string
 		position int64
 	}
-	last, room := w.unread.Position, w.Limit-len(w.found.Events)
+	last, room := w.unread.position, w.Limit-len(w.found.Events)
 	next := place{Part: inOutbox, below: max(last-int64(w.size)+1, w.first), failedAt: w.at.failedAt}
 	rows, err := readPayloads(ctx, w, postgres.BitmapScans, func(r *row) []any { return []any{&r.id, &r.position} },
-		payloadOutboxSQL, w.Filter.Args(w.unread.shards, next.below, last, room)...)
+		payloadOutboxSQL, w.Filter.args(w.unread.shards, next.below, last, room)...)
 	if err != nil {
 		return err
 	}
@@ -319,16 +292,16 @@ func (w *walk) advance(ctx context.Context, next place, ids []string) (err error
 			return err
 		}
 	}
-	var unread Unread
+	var rest unread
 	if next.Part == inOutbox {
-		if unread, err = w.search().Below(ctx, next.below); err != nil {
+		if rest, err = w.search().below(ctx, next.below); err != nil {
 			return err
 		}
-		next.below = unread.Position + 1
+		next.below = rest.position + 1
 	}
-	w.at, w.unread = next, unread
-	w.found = Found{Events: append(w.found.Events, events...), Next: next.String(), Reached: unread.At}
-	if next.Part == inOutbox && unread.Position < max(w.first, 1) {
+	w.at, w.unread = next, rest
+	w.found = Found{Events: append(w.found.Events, events...), Next: next.String(), Reached: rest.at}
+	if next.Part == inOutbox && rest.position < max(w.first, 1) {
 		w.found.Next, w.found.Reached = "", nil
 	}
 	return nil

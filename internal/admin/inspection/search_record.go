@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/sha256"
 	_ "embed"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,12 +40,6 @@ type Record struct {
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
 	UUID      string `json:"message_uuid,omitempty"`
-}
-
-// WhyNoRow explains an event in the state InTopic.
-func (e Event) WhyNoRow() string {
-	return fmt.Sprintf("Kafka has the message in topic %s, partition %d, offset %d, but the inbox has no row for it. "+
-		"Its consumers have not reached it yet, they began after it, or retention has deleted the row.", e.Topic, e.Record.Partition, e.Record.Offset)
 }
 
 // match is a record that a search wants, without its payload.

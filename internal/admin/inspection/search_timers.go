@@ -3,7 +3,6 @@ package inspection
 import (
 	"cmp"
 	"context"
-	"database/sql"
 	_ "embed"
 	"math"
 	"time"
@@ -25,50 +24,37 @@ var (
 // maxTimerStep is how many timers one statement reads at most.
 const maxTimerStep = 100_000
 
-// Timers finds timers, whose events the outbox does not have yet. Indexes lead to a timer's key and to its aggregate. For everything
-// else, it reads the timers in steps, from the one that was set last. Each step has a short transaction of its own.
-type Timers struct {
-	DB     *sql.DB
-	Schema string
-
-	// A timer needs one of these that is not empty.
-	Clues            Clues
-	EventID, IDStart string
-
-	// It also needs all of these.
-	Text   string // in its payload
-	Filter Filter
-
-	Limit   int
-	From    int64         // the Next of an earlier search, or 0 to begin
-	Timeout time.Duration // no further step begins after it
-}
-
 // FoundTimers is the result of a search of timers.
 type FoundTimers struct {
 	Timers []timers.Timer // in the order of timers.List
 	Next   int64          // where to continue, or 0 if all timers were read
 }
 
-// Find ends when it has Limit timers, or after Timeout.
-func (t Timers) Find(ctx context.Context) (FoundTimers, error) {
-	w, deadline := Payloads{DB: t.DB, Schema: t.Schema, Text: t.Text}.walkFrom(place{}), time.Now().Add(t.Timeout)
-	named, err := t.named(ctx, w)
+// Timers finds timers, whose events the outbox does not have yet. It finds none for a list without a value, or for a later page of events.
+// Indexes lead to a timer's key and to its aggregate. For everything else, it reads the timers in steps, from the one that was set last.
+// Each step has a short transaction of its own. It ends when it has Limit timers, or after Timeout.
+func (q Query) Timers(ctx context.Context) (FoundTimers, error) {
+	isLater := q.TimersFrom == 0 && (q.From != "" || q.Below != 0)
+	if isLater || q.Discarded || q.Clues == (Clues{}) && q.Text == "" && !q.Filter.hasValue() {
+		return FoundTimers{}, nil
+	}
+	w, deadline := q.walkFrom(place{}), time.Now().Add(q.Timeout)
+	named, err := w.namedTimers(ctx)
 	if err != nil {
 		return FoundTimers{}, err
 	}
 	var ids []int64
-	if t.From == 0 {
+	if q.TimersFrom == 0 {
 		ids = append(ids, named...)
 	}
-	next := cmp.Or(t.From, math.MaxInt64)
-	if onlyAggregate := t.Clues.Aggregate != "" && t.Clues == (Clues{Aggregate: t.Clues.Aggregate}) && t.EventID+t.IDStart == ""; onlyAggregate && len(named) < t.Limit {
+	next := cmp.Or(q.TimersFrom, math.MaxInt64)
+	if onlyAggregate := q.Clues.Aggregate != "" && q.Clues == (Clues{Aggregate: q.Clues.Aggregate}); onlyAggregate && len(named) < q.Limit {
 		next = 0
 	}
-	for began := next; next > 0 && len(ids) < t.Limit && (next == began || time.Now().Before(deadline)); {
+	for began := next; next > 0 && len(ids) < q.Limit && (next == began || time.Now().Before(deadline)); {
 		err := w.sized(ctx, maxTimerStep, func() error {
-			room := t.Limit - len(ids)
-			step, err := t.read(ctx, w, nil, next, w.size, named, room)
+			room := q.Limit - len(ids)
+			step, err := w.readTimers(ctx, nil, next, w.size, named, room)
 			if err != nil {
 				return err
 			}
@@ -83,23 +69,23 @@ func (t Timers) Find(ctx context.Context) (FoundTimers, error) {
 	}
 	found := FoundTimers{Next: next}
 	if len(ids) > 0 {
-		found.Timers, err = timers.List(ctx, t.DB, t.Schema, timers.Filter{IDs: ids}, len(ids))
+		found.Timers, err = timers.List(ctx, q.DB, q.Schema, timers.Filter{IDs: ids}, len(ids))
 	}
 	return found, err
 }
 
-// named returns the matches that an index leads to.
-func (t Timers) named(ctx context.Context, w *walk) ([]int64, error) {
-	key := cmp.Or(t.Clues.Key, t.Filter.Metadata[event.PartitionKeyKey])
-	if key+t.Clues.Aggregate == "" {
+// namedTimers returns the matches that an index leads to.
+func (w *walk) namedTimers(ctx context.Context) ([]int64, error) {
+	key := cmp.Or(w.Clues.Key, w.Filter.Metadata[event.PartitionKeyKey])
+	if key+w.Clues.Aggregate == "" {
 		return nil, nil
 	}
-	candidates, err := postgres.CollectPlanned(ctx, t.DB, postgres.IndexScans, func(id *int64) []any { return []any{id} },
-		w.search().statement(timerNamedSQL), key, t.Clues.Aggregate, max(firstStep, t.Limit))
+	candidates, err := postgres.CollectPlanned(ctx, w.DB, postgres.IndexScans, func(id *int64) []any { return []any{id} },
+		w.search().statement(timerNamedSQL), key, w.Clues.Aggregate, max(firstStep, w.Limit))
 	if err != nil || len(candidates) == 0 {
 		return nil, err
 	}
-	step, err := t.read(ctx, w, candidates, 0, 0, nil, t.Limit)
+	step, err := w.readTimers(ctx, candidates, 0, 0, nil, w.Limit)
 	return step.ids, err
 }
 
@@ -108,10 +94,10 @@ type timerStep struct {
 	end int64
 }
 
-// read runs timer_step.sql.
-func (t Timers) read(ctx context.Context, w *walk, given []int64, below int64, size int, without []int64, limit int) (timerStep, error) {
-	c := t.Clues
-	args := t.Filter.Args(c.Aggregate, c.Key, c.Trace, c.Correlation, c.Cause, c.UUID, t.EventID, t.IDStart, t.Text != "",
+// readTimers runs timer_step.sql.
+func (w *walk) readTimers(ctx context.Context, given []int64, below int64, size int, without []int64, limit int) (timerStep, error) {
+	c := w.Clues
+	args := w.Filter.args(c.Aggregate, c.Key, c.Trace, c.Correlation, c.Cause, c.UUID, c.ID, c.IDStart, w.Text != "",
 		pq.Int64Array(given), below, size, append(pq.Int64Array{}, without...), limit)
 	rows, err := readPayloads(ctx, w, postgres.IndexScans, func(s *timerStep) []any { return []any{&s.ids, &s.end} }, timerStepSQL, args...)
 	if err != nil {

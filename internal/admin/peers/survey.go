@@ -14,6 +14,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -111,8 +112,7 @@ func (s *Survey) Ask(ctx context.Context, question func(context.Context, *Contac
 
 // gather is Ask for a question with an answer. The answers are in the order of s.all, and zero for a database without one.
 func gather[T any](ctx context.Context, s *Survey, question func(context.Context, *reader) (T, error)) ([]T, error) {
-	var mu sync.Mutex
-	given := map[*Contact]T{}
+	answers := make([]T, len(s.all))
 	snapshot := postgres.Tx{
 		Snapshot: true, ReadOnly: true, Rollback: true,
 		Idle: longestStatement, Statement: longestStatement, Planning: postgres.IndexScans | postgres.NoWorkers,
@@ -121,17 +121,11 @@ func gather[T any](ctx context.Context, s *Survey, question func(context.Context
 		return snapshot.Run(ctx, c.DB, func(tx *sql.Tx) error {
 			answer, err := question(ctx, &reader{Contact: c, tx: tx})
 			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				given[c] = answer
+				answers[slices.Index(s.all, c)] = answer
 			}
 			return err
 		})
 	})
-	answers := make([]T, len(s.all))
-	for n, c := range s.all {
-		answers[n] = given[c]
-	}
 	return answers, err
 }
 
@@ -150,6 +144,11 @@ func (s *Survey) Statuses() (all []Status) {
 		all = append(all, c.Status())
 	}
 	return all
+}
+
+// Silent returns the peers whose state is Unknown.
+func Silent(all []Status) []Status {
+	return slices.DeleteFunc(slices.Clone(all), func(p Status) bool { return p.State != Unknown })
 }
 
 // Status returns the state of the peer after the questions so far.

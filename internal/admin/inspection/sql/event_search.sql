@@ -1,7 +1,7 @@
 -- Finds events among the newest of every shard, the newest first.
 -- $1 topic, $2 event type ('' matches all), $3 written since, $4 written before, $5 metadata they have, $6 newest events to look
--- at in each shard, $7 most rows. Rows: whether there are older events that were not looked at, and the events, or one row with
--- nulls if there are none: event_id, topic, event type, aggregate, version, written, state, tenant, key, the time since which
+-- at in each shard, $7 most rows. Rows: whether there are older events that were not looked at, and the events, or one row without
+-- an event_id if there are none: event_id, topic, event type, aggregate, version, written, state, tenant, key, the time since which
 -- every shard was read, if one was not read to its end, and the due time of an unsent event. Index: outbox_shard_position_key.
 with looked as materialized (
   select s.shard, o.*
@@ -23,8 +23,8 @@ with looked as materialized (
    order by created_at desc, position desc
    limit $7::bigint
 )
-select cut.more, f.event_id, f.topic, f.event_type, coalesce(f.aggregate_type || '/' || f.aggregate_id, ''),
-       coalesce(f.aggregate_version, 0), f.created_at,
+select cut.more, coalesce(f.event_id, ''), coalesce(f.topic, ''), coalesce(f.event_type, ''), coalesce(f.aggregate_type || '/' || f.aggregate_id, ''),
+       coalesce(f.aggregate_version, 0), coalesce(f.created_at, 'epoch'),
        case when r.position is not null then 'sent' when p.position is not null then p.state else 'pending' end,
        coalesce(f.tenant, ''), convert_to(f.partition_key, 'UTF8'), cut.reached,
        case when f.deliver_at is not null and r.position is null and p.state is distinct from 'discarded' then least(f.deliver_at, '9999-01-01') end
