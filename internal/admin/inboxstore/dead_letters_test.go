@@ -187,8 +187,9 @@ func TestStatsCountRowsAndSuppressedDeliveries(t *testing.T) {
 	require.Equal(t, map[string]int64{"done": 1, "dead": 2}, stats.Consumers[0].Rows)
 	require.EqualValues(t, 2, stats.Consumers[0].Suppressed)
 	require.EqualValues(t, 1, stats.Consumers[1].Mismatches)
-	duplicates, err := store.Duplicates(t.Context(), "e-1")
+	traced, err := store.Trace(t.Context(), "e-1")
 	require.NoError(t, err)
+	duplicates := traced.Duplicates
 	require.Len(t, duplicates, 3)
 	require.Equal(t, "mismatch", duplicates[2].Kind)
 	require.EqualValues(t, 9, *duplicates[2].Offset)

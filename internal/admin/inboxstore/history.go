@@ -10,7 +10,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
+
+	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -46,20 +50,6 @@ func (s *Store) Consumers(ctx context.Context, eventID string) ([]string, error)
 	return names, nil
 }
 
-// Duplicates returns the latest 1000 suppressed deliveries of an event, oldest first.
-func (s *Store) Duplicates(ctx context.Context, eventID string) ([]SuppressedDelivery, error) {
-	if !postgres.IsText(eventID) {
-		return nil, nil
-	}
-	list, err := postgres.Collect(ctx, s.db, func(d *SuppressedDelivery) []any {
-		return []any{&d.Consumer, &d.Kind, &d.Topic, &d.Partition, &d.Offset, &d.At}
-	}, s.SQL(traceDuplicatesSQL), eventID)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: duplicates: %w", err)
-	}
-	return list, nil
-}
-
 // Trace returns the history of an event, without payloads. For an unknown event it returns an empty Trace and no error.
 func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) {
 	names, err := s.Consumers(ctx, eventID)
@@ -79,25 +69,56 @@ func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) 
 			return Trace{}, fmt.Errorf("inbox: trace: %w", err)
 		}
 		t.Rows = append(t.Rows, d)
-		replays, err := postgres.Collect(ctx, s.db, func(r *TracedReplay) []any {
-			r.Event.Ref = Ref{name, eventID}
-			return []any{&r.ReplayID, &r.Event.N, &r.Event.Result, &r.Event.Detail, &r.Event.At, &r.BeganAt, &r.By.Actor, &r.By.Reason}
-		}, s.SQL(traceReplaysSQL), name, eventID)
-		if err != nil {
-			return Trace{}, fmt.Errorf("inbox: trace: %w", err)
-		}
-		t.Replays = append(t.Replays, replays...)
 	}
-	if t.Duplicates, err = s.Duplicates(ctx, eventID); err != nil {
-		return Trace{}, err
-	}
-	t.Audit, err = postgres.Collect(ctx, s.db, func(a *AuditEntry) []any {
-		return []any{&a.At, &a.Actor, &a.Action, &a.Subject, &a.Reason, (*[]byte)(&a.Detail)}
-	}, s.SQL(traceAuditSQL), eventID)
-	if err != nil {
+	if err := CompleteTraces(ctx, s.db, s.Schema(), map[string]*Trace{eventID: &t}, t.Rows, maxTraced); err != nil {
 		return Trace{}, fmt.Errorf("inbox: trace: %w", err)
 	}
 	return t, nil
+}
+
+// maxTraced is how many of an event's latest duplicates, and how many of its latest audit entries, Trace reads.
+const maxTraced = 1000
+
+// CompleteTraces adds at most limit duplicates and audit entries to the trace of each event, and the replays of the rows. It needs only
+// a peer's privileges.
+func CompleteTraces(ctx context.Context, db postgres.Querier, schema string, of map[string]*Trace, rows []DeadLetter, limit int) error {
+	var consumers, rowIDs pq.StringArray
+	for _, d := range rows {
+		consumers, rowIDs = append(consumers, d.Consumer), append(rowIDs, d.EventID)
+	}
+	err := postgres.Each(ctx, db, postgres.Statement(traceReplaysSQL, schema), []any{consumers, rowIDs}, func(scan postgres.Scan) error {
+		var r TracedReplay
+		e := &r.Event
+		err := scan(&e.EventID, &e.Consumer, &r.ReplayID, &e.Result, &e.Detail, &e.At, &r.BeganAt, &r.By.Actor, &r.By.Reason)
+		if err == nil {
+			of[e.EventID].Replays = append(of[e.EventID].Replays, r)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	var id string
+	args := []any{pq.StringArray(slices.Collect(maps.Keys(of))), limit}
+	err = postgres.Each(ctx, db, postgres.Statement(traceDuplicatesSQL, schema), args, func(scan postgres.Scan) error {
+		var d SuppressedDelivery
+		err := scan(&id, &d.Consumer, &d.Kind, &d.Topic, &d.Partition, &d.Offset, &d.At)
+		if err == nil {
+			of[id].Duplicates = append(of[id].Duplicates, d)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return postgres.Each(ctx, db, postgres.Statement(traceAuditSQL, schema), args, func(scan postgres.Scan) error {
+		var a AuditEntry
+		err := scan(&id, &a.At, &a.Actor, &a.Action, &a.Reason, (*[]byte)(&a.Detail))
+		if err == nil {
+			of[id].Audit = append(of[id].Audit, a)
+		}
+		return err
+	})
 }
 
 // TracedReplay is a replay that selected the event.
@@ -120,10 +141,9 @@ type SuppressedDelivery struct {
 
 // AuditEntry is something an operator did.
 type AuditEntry struct {
-	At      time.Time
-	Actor   string
-	Action  string
-	Subject string
-	Reason  string
-	Detail  json.RawMessage
+	At     time.Time
+	Actor  string
+	Action string
+	Reason string
+	Detail json.RawMessage
 }

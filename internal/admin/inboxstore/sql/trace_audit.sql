@@ -1,6 +1,10 @@
--- Reads the latest 1000 audit rows of one event, from both outbox and inbox.
--- $1 event_id. Rows: at, actor, action, subject, reason, detail, oldest first. Index: audit_subject_idx, audit_event_id_idx.
-select at, actor, action, subject, reason, detail
-  from (select id, at, actor, action, subject, reason, detail::text from {{schema}}.audit
-         where subject = $1::text or detail ->> 'event_id' = $1::text collate "C" order by id desc limit 1000) a
+-- Reads the newest audit rows of each event. $1 event_ids, $2 most rows of each.
+-- Rows: event_id, at, actor, action, reason, detail, oldest first. Indexes: audit_subject_idx, audit_event_id_idx.
+select wanted, at, actor, action, reason, detail::text
+  from unnest($1::text[]) e(wanted)
+ cross join lateral (
+       select id, at, actor, action, reason, detail from {{schema}}.audit where subject = e.wanted
+        union
+       select id, at, actor, action, reason, detail from {{schema}}.audit where detail ->> 'event_id' = e.wanted collate "C"
+        order by id desc limit $2::integer) a
  order by id
