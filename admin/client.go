@@ -68,7 +68,7 @@ type Config struct {
 	MaxRecordBytes int
 
 	// Ledger has the settings of your reconciliation. Refills and repairs use its Connection, OtherBroker, Peers, PeerTimeout,
-	// ReadTimeout, Lease, PageSize and OnProgress.
+	// ReadTimeout, Lease, PageSize and OnProgress. Find and Trace use its Connection.
 	Ledger ledger.Config
 }
 
