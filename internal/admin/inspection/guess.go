@@ -116,6 +116,18 @@ func (q Query) Guess(ctx context.Context, typed Typed) (g Guessed, err error) {
 	return g, err
 }
 
+// Effects returns the events that Search.Caused finds for an event. It uses the Query's Source and Limit.
+func (q Query) Effects(ctx context.Context, eventID string) (events []Event, err error) {
+	err = q.briefly(ctx, func(g *gathering) error {
+		ids, err := g.in.Caused(ctx, eventID, q.Limit)
+		if len(ids) > 0 {
+			events, err = g.in.rows(ctx, ids, Filter{})
+		}
+		return err
+	})
+	return events, err
+}
+
 // briefly runs the statements of a guess in one transaction, with a time limit and on their indexes.
 func (q Query) briefly(ctx context.Context, read func(*gathering) error) error {
 	limits := postgres.Tx{ReadOnly: true, Statement: guessStatement, Planning: postgres.IndexScans | postgres.NoWorkers}
@@ -135,7 +147,7 @@ func (q Query) list(ctx context.Context) (result Guessed, err error) {
 			return err
 		}
 		result = Guessed{More: g.found.More, Older: g.nextHeaders}
-		if result.Events, err = g.in.Rows(ctx, ids, q.Filter); err != nil || q.Discarded {
+		if result.Events, err = g.in.rows(ctx, ids, q.Filter); err != nil || q.Discarded {
 			return err
 		}
 		if result.Foreign, err = g.in.ForeignTopics(ctx, ""); err != nil || !q.Filter.hasValue() {
@@ -183,7 +195,7 @@ func (q Query) match(ctx context.Context, typed Typed, isTimer bool) (result Gue
 			return err
 		}
 		result.Start, result.More = start, len(ids) == q.Limit
-		result.Events, err = g.in.Rows(ctx, ids, q.Filter)
+		result.Events, err = g.in.rows(ctx, ids, q.Filter)
 		return err
 	})
 	if typed.By == "" && len(result.Events) == 1 && isText(result.Events[0]) {

@@ -126,8 +126,8 @@ func (s Search) Describe(ctx context.Context, ids []string, f Filter, limit int)
 	}, s.statement(searchDescribeSQL), f.args(pq.Array(ids), limit)...)
 }
 
-// Rows is like Describe, but keeps the order of the ids and says which events are poisoned.
-func (s Search) Rows(ctx context.Context, ids []string, f Filter) ([]Event, error) {
+// rows is like Describe, but keeps the order of the ids and says which events are poisoned.
+func (s Search) rows(ctx context.Context, ids []string, f Filter) ([]Event, error) {
 	events, err := s.Describe(ctx, ids, f, len(ids))
 	if err != nil {
 		return nil, err
