@@ -55,7 +55,7 @@ func TestTraceKnowsTimersAndWhyAnEventWaits(t *testing.T) {
 	for text, named := range map[string]string{orderID: "", orderID[:8]: orderID, "logged": orderID} {
 		steps, err := client.Trace(t.Context(), text)
 		require.NoError(t, err, text)
-		require.Len(t, steps, 2, text)
+		require.Len(t, steps, 3, "it also waits for a relay")
 		assert.Equal(t, []string{"written", named, "waits"}, []string{steps[0].What, steps[0].EventID, steps[1].What})
 		assert.Contains(t, steps[1].Why, "paused by bob: a move")
 	}

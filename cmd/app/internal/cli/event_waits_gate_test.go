@@ -38,12 +38,11 @@ func TestCommandsShowAReplayedEventThatIsParkedAgain(t *testing.T) {
 		values ('`+replay+`', 'running', '{}', 'bob', 'mended', 50, 1);
 		insert into millrace.replay_event (replay_id, n, consumer, event_id, deaths, result) values ('`+replay+`', 1, 'billing', 'first', 1, 'released');
 		update millrace.inbox set state = 'blocked', key_hash = 'k', sequence = length(event_id);
-		update millrace.inbox set state = 'parked', due_at = now(), replays = 1, rounds = 1, last_error = 'HTTP 503', replay_id = '`+replay+`' where event_id = 'first';
+		update millrace.inbox set state = 'parked', due_at = now(), replays = 1, rounds = 1, replay_id = '`+replay+`' where event_id = 'first';
 		insert into millrace.inbox_pause (consumer, actor, reason) values ('billing', 'ann', 'a deploy')`)
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
 	assert.Contains(t, do(0, "jobs", "list").stdout, "1 failed again and parked")
 	assert.Regexp(t, `failed again and parked\W+1`, do(0, "dlq", "replay", "--resume", replay, "--dry-run").stdout)
-	assert.Regexp(t, `billing, first\W+parked.*HTTP 503`, do(0, "dlq", "replay", "--resume", replay, "--dry-run").stdout)
 	assert.Regexp(t, `(?s)ann has paused it.*blocks 1 later event.*second`, do(0, "event", "trace", "first").stdout)
 	assert.Contains(t, do(0, "event", "trace", "second").stdout, "behind the parked event of its key: first")
 }
@@ -58,4 +57,16 @@ func TestASingleReplayWarnsIfItsEventIsParkedAgain(t *testing.T) {
 		create trigger fail_again before update on millrace.inbox for each row when (new.state = 'parked') execute function fail_again()`)
 	done := operate(t, dsn)(0, "dlq", "replay", "first", "--reason", "mended")
 	assert.Contains(t, done.stdout+done.stderr, "warning: the event failed again, and is parked for another round: HTTP 503")
+}
+
+func TestAReplaysTableHasTheErrorOfEachFailure(t *testing.T) {
+	t.Parallel()
+	const replay = "00000000-0000-4000-8000-000000000001"
+	db, dsn := testkit.MigratedDatabase(t)
+	bury(t, db, "billing", "first")
+	testkit.Exec(t, db, `insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
+		values ('`+replay+`', 'running', '{}', 'bob', 'mended', 50, 1);
+		insert into millrace.replay_event (replay_id, n, consumer, event_id, deaths, result) values ('`+replay+`', 1, 'billing', 'first', 1, 'released');
+		update millrace.inbox set deaths = 2, replays = 1, last_error = 'HTTP 503', replay_id = '`+replay+`'`)
+	assert.Regexp(t, `billing, first\W+failed.*HTTP 503`, operate(t, dsn)(4, "dlq", "replay", "--resume", replay).stdout)
 }
