@@ -10,7 +10,7 @@
 // Apply changes exactly the previewed events, or returns [ErrChanged]. [KindOf] says what you can do about any error.
 //
 // The database role needs the privileges of migrations.Operator. A repair needs those of migrations.Reconcile.
-// Package admintype has the filters and rows. A service imports neither package.
+// Package admintype has the filters, requests and rows. A service imports neither package.
 package admin
 
 // The names of the files say what they change:

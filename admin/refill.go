@@ -228,8 +228,10 @@ func (c *Client) Refill(request RefillRequest) Change[RefillReport] {
 }
 
 func (p *refillPlan) carryOut(ctx context.Context, confirm string) error {
-	if err := p.checkRights(ctx); err != nil {
-		return err
+	if p.inbox.Peer { // refuse a read-only role before a job is recorded
+		if err := p.ask(ctx, p.inbox.CheckWritable); err != nil {
+			return err
+		}
 	}
 	if err := p.find(ctx); err != nil {
 		return err
@@ -263,12 +265,4 @@ func (p *refillPlan) carryOut(ctx context.Context, confirm string) error {
 		return run.withdraw(ctx)
 	}
 	return err
-}
-
-// checkRights refuses a peer's read-only role before a job is recorded.
-func (p *refillPlan) checkRights(ctx context.Context) error {
-	if p.request.Peer == "" {
-		return nil
-	}
-	return p.ask(ctx, p.inbox.CheckWritable)
 }

@@ -78,8 +78,8 @@ func (c *Client) newRefillPlan(request RefillRequest) (*refillPlan, error) {
 	request.setDefaults()
 	p := &refillPlan{
 		Client: c, request: request, report: RefillReport{Consumer: request.Consumer, Peer: request.Peer, Topic: request.Topic, First: []string{}},
-		inbox:        refill.Inbox{DB: c.db, Schema: c.config.Schema, Consumer: request.Consumer, Topic: request.Topic, New: request.New},
-		firstOffsets: map[int32]int64{}, keyless: keyless{byShard: map[int16]int64{}},
+		inbox: refill.Inbox{DB: c.db, Schema: c.config.Schema, Consumer: request.Consumer, Topic: request.Topic, New: request.New},
+		found: map[string]bool{}, firstOffsets: map[int32]int64{}, keyless: keyless{byShard: map[int16]int64{}},
 	}
 	if err := request.Validate(); err != nil || request.Peer == "" {
 		return p, err
@@ -129,7 +129,7 @@ func (p *refillPlan) find(ctx context.Context) error {
 	if !p.history.Known && !request.New {
 		return fmt.Errorf("consumer %q of topic %q: %w", request.name(), request.Topic, reconciliation.ErrNotFound)
 	}
-	rows, ids, err := p.selectRows(ctx)
+	ids, err := p.selectRows(ctx)
 	if err != nil {
 		return err
 	}
@@ -145,12 +145,12 @@ func (p *refillPlan) find(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if rows > int64(len(p.found)) && len(p.config.Ledger.Connection.Brokers) > 0 {
+	if len(ids) > len(p.found) && len(p.config.Ledger.Connection.Brokers) > 0 {
 		if err := p.surveyTopic(ctx); err != nil {
 			return err
 		}
 	}
-	p.report.Keys, p.report.Unavailable = p.distinct.Count(), max(rows-int64(len(p.found)), 0)
+	p.report.Keys, p.report.Unavailable = p.distinct.Count(), int64(max(len(ids)-len(p.found), 0))
 	if request.Handled && p.report.Unavailable > 0 {
 		if err := p.recountUnavailable(ctx); err != nil {
 			return err
@@ -172,19 +172,15 @@ func (p *refillPlan) find(ctx context.Context) error {
 	return p.arrange(ctx)
 }
 
-// selectRows returns the number and the ids of the events whose rows the refill replaces.
-func (p *refillPlan) selectRows(ctx context.Context) (rows int64, ids []string, err error) {
-	p.found = map[string]bool{}
+// selectRows returns the ids of the events whose rows the refill replaces.
+func (p *refillPlan) selectRows(ctx context.Context) ([]string, error) {
 	switch {
 	case p.request.Handled:
-		ids, err = p.selectHandled(ctx)
-		rows = int64(len(ids))
+		return p.selectHandled(ctx)
 	case p.request.Skipped:
-		if rows, err = p.inbox.SelectSkipped(ctx, p.request.Type); err == nil {
-			ids, err = p.inbox.SkippedIDs(ctx)
-		}
+		return p.inbox.SelectSkipped(ctx, p.request.Type)
 	}
-	return rows, ids, err
+	return nil, nil
 }
 
 // count adds an event that the inbox lacks to the report, and reports whether it goes into the inbox.

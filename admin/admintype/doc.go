@@ -1,4 +1,4 @@
-// Package admintype has the filters that an [admin.Client] takes, and the rows that it returns.
+// Package admintype has the filters and requests that an [admin.Client] takes, and the rows that it returns.
 //
 // They have a package of their own because the statements behind the client use them too, so each is defined once.
 //

@@ -17,18 +17,16 @@ const skippedIDsSQL = "select event_id from {{schema}}.inbox where skip = 'open'
 //go:embed sql/skipped.sql
 var skippedSQL string
 
-// SelectSkipped makes Lacking return only events that the consumer has skipped, and counts those. Without a type, it selects the
+// SelectSkipped makes Lacking return only events that the consumer has skipped, and returns their ids. Without a type, it selects the
 // types that the consumer has a route for.
-func (i *Inbox) SelectSkipped(ctx context.Context, eventType string) (events int64, err error) {
-	skips, err := roster.Skips(ctx, i.DB, i.Schema, roster.SkipFilter{Consumer: i.Consumer, Topic: i.Topic, Type: eventType, Routed: eventType == ""})
+func (i *Inbox) SelectSkipped(ctx context.Context, eventType string) ([]string, error) {
+	skips, err := roster.Skips(ctx, i.DB, i.Schema, roster.SkipFilter{Consumer: i.Consumer, Topic: i.Topic, Type: eventType, Routed: eventType == "", Most: 1})
+	if err != nil {
+		return nil, err
+	}
 	i.skippedTypes = pq.StringArray{}
 	for _, s := range skips {
-		i.skippedTypes, events = append(i.skippedTypes, s.Type), events+s.Events
+		i.skippedTypes = append(i.skippedTypes, s.Type)
 	}
-	return events, err
-}
-
-// SkippedIDs returns the ids of the events that SelectSkipped has selected.
-func (i Inbox) SkippedIDs(ctx context.Context) ([]string, error) {
 	return postgres.Collect(ctx, i.DB, func(id *string) []any { return []any{id} }, i.query(skippedIDsSQL), i.Consumer, i.Topic, i.skippedTypes)
 }
