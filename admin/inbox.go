@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/inspection"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
+	engine "github.com/millrace-go/millrace/internal/inbox"
 )
 
 // Retry makes a consumer's parked events due, so that it tries them now. A filter selects only parked events, so its State must not
@@ -43,13 +44,13 @@ func (c *Client) Discard(events admintype.Selection) Change[[]admintype.InboxCha
 
 // Assign records who repairs a consumer's dead, parked or blocked events. An empty owner removes the assignment.
 func (c *Client) Assign(events admintype.Selection, owner string) Change[[]admintype.InboxChange] {
-	return c.inInbox(events, func(ctx context.Context, op inboxstore.Operation, by inboxstore.By) ([]admintype.InboxChange, error) {
+	return c.inInbox(events, func(ctx context.Context, op inboxstore.Operation, by engine.By) ([]admintype.InboxChange, error) {
 		return c.store.Assign(ctx, owner, op, by)
 	})
 }
 
 func (c *Client) inInbox(
-	events admintype.Selection, do func(context.Context, inboxstore.Operation, inboxstore.By) ([]admintype.InboxChange, error),
+	events admintype.Selection, do func(context.Context, inboxstore.Operation, engine.By) ([]admintype.InboxChange, error),
 ) Change[[]admintype.InboxChange] {
 	change := listed[admintype.InboxChange]{
 		name: func(e admintype.InboxChange) (inbox.Ref, error) { return e.Ref, e.Err },
@@ -80,7 +81,7 @@ func (c *Client) PauseConsumer(name string) Change[struct{}] { return pausing(na
 // ResumeConsumer ends a pause. The waiting events are handled in order. Without a pause, the error has the kind NotFound.
 func (c *Client) ResumeConsumer(name string) Change[struct{}] { return pausing(name, c.store.Resume) }
 
-func pausing(consumer string, do func(context.Context, string, inboxstore.By, bool) error) Change[struct{}] {
+func pausing(consumer string, do func(context.Context, string, engine.By, bool) error) Change[struct{}] {
 	return ofOne(roster.ValidateConsumer(consumer), func(ctx context.Context, by inbox.By, dryRun bool) (struct{}, error) {
 		return struct{}{}, do(ctx, consumer, by, dryRun)
 	}, consumer)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/peers"
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	engine "github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -78,7 +78,7 @@ func (c *Config) setDefaults() {
 	if len(c.For) == 0 {
 		c.For = []string{ForRelay}
 	}
-	c.Window.Dedup = cmp.Or(c.Window.Dedup, inboxstore.DefaultDedupWindow)
+	c.Window.Dedup = cmp.Or(c.Window.Dedup, engine.DefaultDedupWindow)
 	c.LongTransaction = cmp.Or(c.LongTransaction, 5*time.Minute)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
 	c.Publisher.Compression = cmp.Or(c.Publisher.Compression, kafka.CompressionNone)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/consumer/external"
@@ -33,7 +34,7 @@ var (
 
 // changed is an event that the statement of an operation has changed.
 type changed struct {
-	Ref
+	inbox.Ref
 	state string // before the change
 
 	// Only close.sql returns the event's key, because only closing an event can release it.
@@ -58,8 +59,8 @@ func (s *Store) updating(statement string, args ...any) step {
 
 // change finds the events of an operation, changes them with do in one transaction, and reports the result for each. A dry run does not
 // call do. within names the states that do accepts, so that the report can say why another event was left alone.
-func (s *Store) change(ctx context.Context, op Operation, by By, within scope, do step) ([]Change, error) {
-	if err := ValidateBy(by); err != nil {
+func (s *Store) change(ctx context.Context, op Operation, by inbox.By, within scope, do step) ([]admintype.InboxChange, error) {
+	if err := inbox.ValidateBy(by); err != nil {
 		return nil, err
 	}
 	named, err := s.selectedEvents(ctx, op.Selection)
@@ -75,7 +76,7 @@ func (s *Store) change(ctx context.Context, op Operation, by By, within scope, d
 		predicted := slices.DeleteFunc(slices.Clone(current), func(c changed) bool { return !within.has(c.state) })
 		return within.report(named, current, predicted), nil
 	}
-	var changes []Change
+	var changes []admintype.InboxChange
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		done, err := do(ctx, tx, consumers, eventIDs)
 		if err != nil {
@@ -95,38 +96,38 @@ func (s *Store) change(ctx context.Context, op Operation, by By, within scope, d
 }
 
 // selectedEvents returns the events that a selection names, or that its filter matches now.
-func (s *Store) selectedEvents(ctx context.Context, selection Selection) (named []Ref, err error) {
+func (s *Store) selectedEvents(ctx context.Context, selection admintype.Selection) (named []inbox.Ref, err error) {
 	if selection.Events != nil {
 		return selection.Events, nil
 	}
-	selection.Filter.After = Cursor{}
-	for d, err := range s.All(ctx, selection.Filter, MaxPage) {
+	selection.Filter.After = admintype.Cursor{}
+	for d, err := range s.All(ctx, selection.Filter, admintype.MaxPage) {
 		if err != nil {
 			return nil, err
 		}
-		if len(named) == MaxSelection {
-			return nil, fmt.Errorf("more than %d events match: narrow it down", MaxSelection)
+		if len(named) == admintype.MaxSelection {
+			return nil, fmt.Errorf("more than %d events match: narrow it down", admintype.MaxSelection)
 		}
-		named = append(named, Ref{d.Consumer, d.EventID})
+		named = append(named, inbox.Ref{d.Consumer, d.EventID})
 	}
 	return named, nil
 }
 
 // report returns a Change for each of the named events, without repeats. current has those that have a row, and done those that change.
-func (within scope) report(named []Ref, current, done []changed) []Change {
-	results := map[Ref]Change{}
+func (within scope) report(named []inbox.Ref, current, done []changed) []admintype.InboxChange {
+	results := map[inbox.Ref]admintype.InboxChange{}
 	for _, c := range current {
-		results[c.Ref] = Change{Ref: c.Ref, State: c.state, Err: fmt.Errorf("%w: it is %s", within.refusal, c.state)}
+		results[c.Ref] = admintype.InboxChange{Ref: c.Ref, State: c.state, Err: fmt.Errorf("%w: it is %s", within.refusal, c.state)}
 	}
 	for _, c := range done {
-		results[c.Ref] = Change{Ref: c.Ref, State: c.state}
+		results[c.Ref] = admintype.InboxChange{Ref: c.Ref, State: c.state}
 	}
-	changes := []Change{}
-	seen := map[Ref]bool{}
+	changes := []admintype.InboxChange{}
+	seen := map[inbox.Ref]bool{}
 	for _, ref := range named {
 		change, hasRow := results[ref]
 		if !hasRow {
-			change = Change{Ref: ref, Err: ErrNotFound}
+			change = admintype.InboxChange{Ref: ref, Err: inbox.ErrNotFound}
 		}
 		if !seen[ref] {
 			changes = append(changes, change)
@@ -139,7 +140,7 @@ func (within scope) report(named []Ref, current, done []changed) []Change {
 // closeEvents gives open events the final state "discarded" or "superseded", and releases the keys that they have blocked.
 // correctedBy is the id of the correction that supersedes them, or empty. action and detail go into the audit row, detail as JSON.
 func (s *Store) closeEvents(
-	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by By, action, detail string,
+	ctx context.Context, tx *sql.Tx, consumers, eventIDs any, state, correctedBy string, by inbox.By, action, detail string,
 ) ([]changed, error) {
 	const onlyBlocked = false // close dead and parked events too
 	closed, err := postgres.Collect(ctx, tx, (*changed).closeColumns, s.SQL(closeSQL),
@@ -164,7 +165,7 @@ func (s *Store) closeEvents(
 // refuseCalling returns ErrCalling if handlers.Call is calling another system for one of the events. The transaction has locked
 // their rows, so no other call can begin.
 func (s *Store) refuseCalling(ctx context.Context, tx *sql.Tx, consumers, eventIDs any) error {
-	calling, err := postgres.Collect(ctx, tx, func(r *Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.SQL(callingSQL), consumers, eventIDs)
+	calling, err := postgres.Collect(ctx, tx, func(r *inbox.Ref) []any { return []any{&r.Consumer, &r.EventID} }, s.SQL(callingSQL), consumers, eventIDs)
 	if err != nil || len(calling) == 0 {
 		return err
 	}

@@ -54,10 +54,10 @@ func ParseVersion(text string) (int64, error) {
 //
 // A dry run does all the work and rolls back, so it fails where a real run would. Correct returns ErrNotFound, ErrNotOpen, ErrCalling,
 // ErrUnchanged or the outbox's error.
-func (s *Store) Correct(ctx context.Context, c admintype.Correction, by By, dryRun bool) (Corrected, error) {
+func (s *Store) Correct(ctx context.Context, c admintype.Correction, by inbox.By, dryRun bool) (admintype.Corrected, error) {
 	publisher, err := outbox.NewContextPublisher(outbox.PublisherConfig{Schema: s.Schema(), MaxRecordBytes: s.config.MaxRecordBytes}, nil)
-	if err := errors.Join(err, ValidateBy(by)); err != nil {
-		return Corrected{}, failed("correct", err)
+	if err := errors.Join(err, inbox.ValidateBy(by)); err != nil {
+		return admintype.Corrected{}, failed("correct", err)
 	}
 	givenID := c.NewID
 	c.NewID = cmp.Or(givenID, uuid.Must(uuid.NewV7()).String())
@@ -66,23 +66,23 @@ func (s *Store) Correct(ctx context.Context, c admintype.Correction, by By, dryR
 		corrected.EventID = givenID // a real run would generate another id
 	}
 	if err := errors.Join(err, publisher.Close()); err != nil {
-		return Corrected{}, failed("correct", err)
+		return admintype.Corrected{}, failed("correct", err)
 	}
 	return corrected, nil
 }
 
 // correct is the work of Correct, for a Correction that has its NewID.
-func (s *Store) correct(ctx context.Context, c admintype.Correction, publisher message.Publisher, by By, dryRun bool) (Corrected, error) {
+func (s *Store) correct(ctx context.Context, c admintype.Correction, publisher message.Publisher, by inbox.By, dryRun bool) (admintype.Corrected, error) {
 	original, corrected, err := s.planCorrection(ctx, c)
 	if err != nil {
-		return Corrected{}, err
+		return admintype.Corrected{}, err
 	}
 	// The detail goes into the audit row. It has only sizes, because a payload may have personal data.
 	detail, err := json.Marshal(map[string]any{
 		"corrected_by": c.NewID, "destination": corrected.Topic, "old_bytes": corrected.Diff.OldBytes, "new_bytes": corrected.Diff.NewBytes,
 	})
 	if err != nil {
-		return Corrected{}, err
+		return admintype.Corrected{}, err
 	}
 	// operate runs the function in a transaction, and repeats it after a deadlock, for example.
 	err = s.operate(ctx, func(ctx context.Context, tx *sql.Tx) error {
@@ -108,7 +108,7 @@ func (s *Store) correct(ctx context.Context, c admintype.Correction, publisher m
 				return err
 			}
 		}
-		consumers, eventIDs := refColumns([]Ref{c.Ref})
+		consumers, eventIDs := refColumns([]inbox.Ref{c.Ref})
 		const finalState, auditAction = "superseded", "inbox.correct"
 		if _, err := s.closeEvents(ctx, tx, consumers, eventIDs, finalState, c.NewID, by, auditAction, string(detail)); err != nil {
 			return err
@@ -139,19 +139,19 @@ func (s *Store) correct(ctx context.Context, c admintype.Correction, publisher m
 }
 
 // planCorrection reads the original and says what would change.
-func (s *Store) planCorrection(ctx context.Context, c admintype.Correction) (DeadLetter, Corrected, error) {
+func (s *Store) planCorrection(ctx context.Context, c admintype.Correction) (inbox.DeadLetter, admintype.Corrected, error) {
 	d, err := s.Show(ctx, c.Consumer, c.EventID)
 	if err != nil {
-		return DeadLetter{}, Corrected{}, err
+		return inbox.DeadLetter{}, admintype.Corrected{}, err
 	}
 	if !isOpen(d.State) {
-		return DeadLetter{}, Corrected{}, fmt.Errorf("%w: it is %s", ErrNotOpen, d.State)
+		return inbox.DeadLetter{}, admintype.Corrected{}, fmt.Errorf("%w: it is %s", ErrNotOpen, d.State)
 	}
 	sameKind := (d.Payload == nil) == (c.Payload == nil) // for bytes.Equal, a tombstone equals an empty payload
 	if sameKind && bytes.Equal(d.Payload, c.Payload) {
-		return DeadLetter{}, Corrected{}, ErrUnchanged
+		return inbox.DeadLetter{}, admintype.Corrected{}, ErrUnchanged
 	}
-	return d, Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
+	return d, admintype.Corrected{EventID: c.NewID, Topic: cmp.Or(c.Topic, d.Topic), Diff: DiffPayloads(d.Payload, c.Payload)}, nil
 }
 
 // source is the result of correction_source.sql.
@@ -164,7 +164,7 @@ type source struct {
 }
 
 // lockOriginal keeps the original's state from changing until tx ends.
-func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original DeadLetter) (from source, err error) {
+func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original inbox.DeadLetter) (from source, err error) {
 	err = tx.QueryRowContext(ctx, s.SQL(correctionSourceSQL), original.Consumer, original.EventID, ownID(original)).
 		Scan(&from.state, &from.payloadHash, &from.keyHash, &from.isOwnTopic, &from.isDecoded, &from.headers)
 	if errors.Is(err, sql.ErrNoRows) || err == nil && !isOpen(from.state) {
@@ -175,13 +175,13 @@ func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, original DeadLette
 
 // arrivesAsItIs reports whether the consumer will recognise the published correction as a duplicate of a stored one. It will not if its
 // Unmarshaler changes the payload, or if it takes the message for a poison message, whose id may repeat.
-func (from source) arrivesAsItIs(original DeadLetter, correction *message.Message) bool {
+func (from source) arrivesAsItIs(original inbox.DeadLetter, correction *message.Message) bool {
 	return !from.isDecoded && original.ErrorClass != inbox.ClassUndecodable && !header.MayShareID(correction.UUID, correction.Metadata)
 }
 
 // storeCorrection puts a correction into the inbox, in the place of its original among the waiting events of its key. Release that key
 // afterwards. If the correction is published too, its own aggregate version serves only the outbox.
-func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, original DeadLetter, msg *message.Message, keyHash []byte, published bool) (err error) {
+func (s *Store) storeCorrection(ctx context.Context, tx *sql.Tx, original inbox.DeadLetter, msg *message.Message, keyHash []byte, published bool) (err error) {
 	e := inbox.Event{
 		Consumer: original.Consumer, ID: msg.UUID, Payload: msg.Payload, Headers: msg.Metadata,
 		Delivery: event.Delivery{Topic: original.Topic, Key: original.Key},
@@ -216,7 +216,7 @@ func (s *Store) setVersion(ctx context.Context, tx *sql.Tx, msg *message.Message
 
 // correctionOf returns the message of a correction: the original d with another id and payload. It drops the metadata that applied
 // only to the original's delivery, such as its delay. payloadHash is that of the original's row.
-func correctionOf(d DeadLetter, c admintype.Correction, payloadHash []byte) (*message.Message, error) {
+func correctionOf(d inbox.DeadLetter, c admintype.Correction, payloadHash []byte) (*message.Message, error) {
 	msg := message.NewMessage(c.NewID, c.Payload)
 	maps.Copy(msg.Metadata, d.Headers)
 	delete(msg.Metadata, "_watermill_message_uuid") // Watermill's Kafka marshaler adds its own
@@ -249,4 +249,4 @@ func correctionOf(d DeadLetter, c admintype.Correction, payloadHash []byte) (*me
 }
 
 // ownID returns the id by which other consumers know the event. That is not always the id of its inbox row.
-func ownID(d DeadLetter) string { return cmp.Or(d.Headers[event.IDKey], d.EventID) }
+func ownID(d inbox.DeadLetter) string { return cmp.Or(d.Headers[event.IDKey], d.EventID) }

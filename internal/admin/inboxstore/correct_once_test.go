@@ -59,7 +59,7 @@ func TestAnEventAndItsCorrectionsTakeEffectOnceTogether(t *testing.T) {
 
 	bury(t, store, paid("dead"))
 	handle(t, store, correct(paid("dead"), "dead-1"))
-	require.ErrorIs(t, store.Replay(t.Context(), "projection", "dead", operator), inboxstore.ErrNotDead)
+	require.ErrorIs(t, store.Replay(t.Context(), "projection", "dead", operator), inbox.ErrNotDead)
 	skips(t, store, correct(paid("dead"), "dead-2"))
 
 	handle(t, store, correct(paid("late"), "late-1"))

@@ -25,7 +25,7 @@ func versioned(version int) inbox.Event {
 }
 
 // correctAs corrects an event in a consumer, and returns the published correction as "projection" receives it.
-func correctAs(t *testing.T, store *inboxstore.Store, db *sql.DB, consumer, id, newID string, version int64) (inbox.Event, inboxstore.Corrected) {
+func correctAs(t *testing.T, store *inboxstore.Store, db *sql.DB, consumer, id, newID string, version int64) (inbox.Event, admintype.Corrected) {
 	t.Helper()
 	writesOrders(t, db)
 	e := keyed(newID, "k")
@@ -92,7 +92,7 @@ func TestACorrectionTakesThePlaceAndTheVersionOfItsWaitingOriginal(t *testing.T)
 					correction = correctElsewhere(t, store, db, original, "c", 4)
 					arrives(t, store, correction)
 				} else {
-					var corrected inboxstore.Corrected
+					var corrected admintype.Corrected
 					correction, corrected = correctAs(t, store, db, consumer, original.ID, "c", 4)
 					require.False(t, corrected.Overtaken)
 				}

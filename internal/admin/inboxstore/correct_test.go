@@ -86,7 +86,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 
 		_, err = store.Correct(t.Context(), c, operator, false)
 		require.ErrorIs(t, err, inboxstore.ErrNotOpen)
-		require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inboxstore.ErrNotDead)
+		require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotDead)
 	})
 }
 
@@ -134,7 +134,7 @@ func TestABadCorrectionIsRefused(t *testing.T) {
 	c := admintype.Correction{Consumer: "projection", EventID: "e-1", Payload: order("e-1").Payload}
 	_, err := store.Correct(t.Context(), c, operator, false)
 	require.ErrorIs(t, err, inboxstore.ErrUnchanged)
-	_, err = store.Correct(t.Context(), c, inboxstore.By{}, false)
+	_, err = store.Correct(t.Context(), c, inbox.By{}, false)
 	require.ErrorContains(t, err, "Actor")
 	c.NewID, c.Topic, c.Version = "e-1", "no topic", -2
 	for _, field := range []string{"NewID", "topic", "Version"} {
@@ -142,13 +142,13 @@ func TestABadCorrectionIsRefused(t *testing.T) {
 	}
 	c = admintype.Correction{Consumer: "projection", EventID: "absent"}
 	_, err = store.Correct(t.Context(), c, operator, false)
-	require.ErrorIs(t, err, inboxstore.ErrNotFound)
+	require.ErrorIs(t, err, inbox.ErrNotFound)
 }
 
 func TestDiffsOfWhatIsNoJSONShowNoContent(t *testing.T) {
-	require.Equal(t, inboxstore.PayloadDiff{OldBytes: 6, NewBytes: 7, FirstByte: 3}, inboxstore.DiffPayloads([]byte("abcdef"), []byte("abcxyz!")))
-	require.Equal(t, inboxstore.PayloadDiff{OldBytes: 1, NewBytes: 2, FirstByte: 1}, inboxstore.DiffPayloads([]byte("a"), []byte("ab")))
-	require.Equal(t, inboxstore.PayloadDiff{FirstByte: -1}, inboxstore.DiffPayloads(nil, []byte{}))
+	require.Equal(t, admintype.PayloadDiff{OldBytes: 6, NewBytes: 7, FirstByte: 3}, inboxstore.DiffPayloads([]byte("abcdef"), []byte("abcxyz!")))
+	require.Equal(t, admintype.PayloadDiff{OldBytes: 1, NewBytes: 2, FirstByte: 1}, inboxstore.DiffPayloads([]byte("a"), []byte("ab")))
+	require.Equal(t, admintype.PayloadDiff{FirstByte: -1}, inboxstore.DiffPayloads(nil, []byte{}))
 	same := inboxstore.DiffPayloads([]byte(`{"a": 1}`), []byte(`{"a":1}`))
 	require.Empty(t, same.Differences)
 	require.Equal(t, 5, same.FirstByte)

@@ -13,7 +13,7 @@ import (
 //
 // A header that the Unmarshaler has consumed may describe the old payload, as an encoding, a nonce or a signature does. So such headers
 // return only if the Unmarshaler has also added metadata, which it may have made from them.
-func undoDecoding(d DeadLetter, correction *message.Message, stored []byte) error {
+func undoDecoding(d inbox.DeadLetter, correction *message.Message, stored []byte) error {
 	source, err := inbox.DecodeSource(stored, d.Payload)
 	if source == nil {
 		return err

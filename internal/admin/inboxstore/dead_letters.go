@@ -16,15 +16,16 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 // refColumns turns references into two parallel arrays for a statement, without repeats. It drops names that PostgreSQL cannot
 // store, because no row can have them.
-func refColumns(list []Ref) (consumers, eventIDs pq.StringArray) {
+func refColumns(list []inbox.Ref) (consumers, eventIDs pq.StringArray) {
 	consumers, eventIDs = pq.StringArray{}, pq.StringArray{}
-	seen := make(map[Ref]bool, len(list))
+	seen := make(map[inbox.Ref]bool, len(list))
 	for _, r := range list {
 		if seen[r] || !postgres.IsText(r.Consumer) || !postgres.IsText(r.EventID) {
 			continue
@@ -42,28 +43,28 @@ const NoFingerprint = "none"
 var listSQL string
 
 // List returns one page of the events that match filter, ordered by UpdatedAt, oldest first.
-func (s *Store) List(ctx context.Context, filter Filter) ([]DeadLetter, error) {
+func (s *Store) List(ctx context.Context, filter admintype.Filter) ([]inbox.DeadLetter, error) {
 	if err := complete(&filter); err != nil {
 		return nil, failed("list", err)
 	}
 	query := s.filtered(listSQL, filter.State) // with the filter's conditions written in
 	args := append(filterArguments(filter), filter.After.UpdatedAt, filter.After.Consumer, filter.After.EventID, filter.Limit)
-	var page []DeadLetter
+	var page []inbox.DeadLetter
 	err := postgres.Each(ctx, s.db, query, args, func(scan postgres.Scan) error {
-		page = append(page, DeadLetter{})
+		page = append(page, inbox.DeadLetter{})
 		return page[len(page)-1].Scan(scan)
 	})
 	return page, failed("list", err)
 }
 
 // All yields the events of all pages of List, and ends after an error. It ignores filter.Limit.
-func (s *Store) All(ctx context.Context, filter Filter, pageSize int) iter.Seq2[DeadLetter, error] {
-	return func(yield func(DeadLetter, error) bool) {
-		filter.Limit = min(pageSize, MaxPage)
+func (s *Store) All(ctx context.Context, filter admintype.Filter, pageSize int) iter.Seq2[inbox.DeadLetter, error] {
+	return func(yield func(inbox.DeadLetter, error) bool) {
+		filter.Limit = min(pageSize, admintype.MaxPage)
 		for more := true; more; {
 			page, err := s.List(ctx, filter)
 			if err != nil {
-				yield(DeadLetter{}, err)
+				yield(inbox.DeadLetter{}, err)
 				return
 			}
 			for _, d := range page {
@@ -79,7 +80,7 @@ func (s *Store) All(ctx context.Context, filter Filter, pageSize int) iter.Seq2[
 
 // exported is an event as Export writes it.
 type exported struct {
-	Ref
+	inbox.Ref
 	State       string          `json:"state"`
 	Topic       string          `json:"topic"`
 	Partition   *int32          `json:"partition"`
@@ -105,7 +106,7 @@ type exported struct {
 // filter.Limit. Key and payload are in base64. A header is text, or {"base64": ...} if its bytes are not text.
 //
 // Export keeps one payload in memory at a time. Events that are replayed during the export may be missing.
-func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written int, err error) {
+func (s *Store) Export(ctx context.Context, filter admintype.Filter, w io.Writer) (written int, err error) {
 	encoder := json.NewEncoder(w)
 	encoder.SetEscapeHTML(false)
 	states := selectedStates(cmp.Or(filter.State, inbox.StateDead))
@@ -113,7 +114,7 @@ func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written
 		if err == nil {
 			d, err = s.Show(ctx, d.Consumer, d.EventID) // List has left out the payload
 		}
-		deleted := errors.Is(err, ErrNotFound)
+		deleted := errors.Is(err, inbox.ErrNotFound)
 		stateChanged := err == nil && !slices.Contains(states, d.State)
 		if deleted || stateChanged {
 			continue
@@ -129,13 +130,13 @@ func (s *Store) Export(ctx context.Context, filter Filter, w io.Writer) (written
 	return written, nil
 }
 
-func export(to *json.Encoder, d DeadLetter) error {
+func export(to *json.Encoder, d inbox.DeadLetter) error {
 	headers, err := inbox.EncodeHeaders(d.Headers)
 	if err != nil {
 		return err
 	}
 	e := exported{
-		Ref: Ref{d.Consumer, d.EventID}, State: d.State, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset, Key: d.Key, Payload: d.Payload,
+		Ref: inbox.Ref{d.Consumer, d.EventID}, State: d.State, Topic: d.Topic, Partition: d.Partition, Offset: d.Offset, Key: d.Key, Payload: d.Payload,
 		Headers: headers, Attempts: d.Attempts, Deaths: d.Deaths, Replays: d.Replays, ErrorClass: d.ErrorClass,
 		Fingerprint: d.Fingerprint, FirstError: d.FirstError, LastError: d.LastError, Stack: d.Stack, Owner: d.Owner,
 		CreatedAt: d.CreatedAt.UTC(), UpdatedAt: d.UpdatedAt.UTC(),

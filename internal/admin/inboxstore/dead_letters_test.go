@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -24,13 +25,13 @@ import (
 func TestReplayIsForDeadLettersAlone(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inboxstore.ErrNotFound)
-	require.ErrorIs(t, store.Replay(t.Context(), "projection", "\x00", operator), inboxstore.ErrNotFound)
+	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotFound)
+	require.ErrorIs(t, store.Replay(t.Context(), "projection", "\x00", operator), inbox.ErrNotFound)
 	_, err := store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(context.Context, *sql.Tx) error { return nil })
 	require.NoError(t, err)
-	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inboxstore.ErrNotDead)
+	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotDead)
 	bury(t, store, paid("e-2"))
-	err = store.Replay(t.Context(), "projection", "e-2", inboxstore.By{})
+	err = store.Replay(t.Context(), "projection", "e-2", inbox.By{})
 	require.ErrorContains(t, err, "Actor")
 	require.ErrorContains(t, err, "Reason")
 
@@ -45,7 +46,7 @@ func TestReplayIsForDeadLettersAlone(t *testing.T) {
 		if err == nil {
 			won++
 		} else {
-			require.ErrorIs(t, err.(error), inboxstore.ErrNotDead)
+			require.ErrorIs(t, err.(error), inbox.ErrNotDead)
 		}
 		return true
 	})
@@ -72,7 +73,7 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 		testkit.Exec(t, migrated, "update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
 
 		seen := map[string]int{}
-		filter := inboxstore.Filter{Limit: 3}
+		filter := admintype.Filter{Limit: 3}
 		for {
 			page, err := store.List(t.Context(), filter)
 			require.NoError(t, err)
@@ -91,7 +92,7 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 		for id, n := range seen {
 			require.Equal(t, 1, n, id)
 		}
-		for want, filter := range map[int]inboxstore.Filter{
+		for want, filter := range map[int]admintype.Filter{
 			7: {Consumer: "projection"}, 1: {Topic: "mails"}, 2: {EventID: "e-0"}, 8: {ErrorClass: inbox.ClassTransient}, 0: {ErrorClass: "x"},
 		} {
 			page, err := store.List(t.Context(), filter)
@@ -100,9 +101,9 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 		}
 	})
 	store, _ := newStore(t)
-	_, err := store.List(t.Context(), inboxstore.Filter{Limit: inboxstore.MaxPage + 1})
+	_, err := store.List(t.Context(), admintype.Filter{Limit: admintype.MaxPage + 1})
 	require.ErrorContains(t, err, "Limit")
-	_, err = store.List(t.Context(), inboxstore.Filter{Consumer: "\x00"})
+	_, err = store.List(t.Context(), admintype.Filter{Consumer: "\x00"})
 	require.ErrorContains(t, err, "Consumer has a NUL byte or invalid UTF-8")
 }
 
@@ -214,7 +215,7 @@ func TestAnExportedEventIsWhole(t *testing.T) {
 	bury(t, store, tombstone)
 
 	var out bytes.Buffer
-	written, err := store.Export(t.Context(), inboxstore.Filter{Limit: 1}, &out)
+	written, err := store.Export(t.Context(), admintype.Filter{Limit: 1}, &out)
 	require.NoError(t, err)
 	require.Equal(t, 207, written)
 	lines := bufio.NewScanner(&out)

@@ -11,8 +11,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 // ErrNotOpen means that an event cannot be changed any more: it took effect, was skipped, or was closed.
@@ -26,7 +29,7 @@ var ErrCalling = kind.Conflict.New("a call is running")
 
 // Operation selects the events that Discard, Assign or Retry changes.
 type Operation struct {
-	Selection
+	admintype.Selection
 
 	// AllOrNone changes nothing and returns confirmation.ErrChanged, unless each selected event can be changed.
 	AllOrNone bool
@@ -36,7 +39,7 @@ type Operation struct {
 
 // selectionArguments returns $1 to $14 of a statement that takes a selection. These are the parameters of filter.sql, the consumers and ids
 // of Events, and whether the filter applies.
-func selectionArguments(s Selection) []any {
+func selectionArguments(s admintype.Selection) []any {
 	consumers, eventIDs := refColumns(s.Events)
 	filterApplies := s.Events == nil
 	return append(filterArguments(s.Filter), consumers, eventIDs, filterApplies)
@@ -69,7 +72,7 @@ const (
 // Discard normally uses one transaction, so an error changes nothing. But a filter with StateWaiting takes two. The first discards the
 // blocked events, so that none of them can begin a call while Discard waits for the parked one. If the second fails, Discard returns the
 // events of the first together with the error.
-func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, error) {
+func (s *Store) Discard(ctx context.Context, op Operation, by inbox.By) ([]admintype.InboxChange, error) {
 	followers, err := s.discardFollowers(ctx, op, by)
 	if err != nil {
 		return nil, failed("discard", err)
@@ -85,8 +88,8 @@ func (s *Store) Discard(ctx context.Context, op Operation, by By) ([]Change, err
 
 // discardFollowers discards the blocked events of a selection in advance, if Discard needs two transactions. It returns the events
 // that it has changed.
-func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Change, error) {
-	selectsWaiting := op.Events == nil && op.Filter.State == StateWaiting
+func (s *Store) discardFollowers(ctx context.Context, op Operation, by inbox.By) ([]admintype.InboxChange, error) {
+	selectsWaiting := op.Events == nil && op.Filter.State == public.StateWaiting
 	if !selectsWaiting || op.AllOrNone || op.DryRun {
 		return nil, nil
 	}
@@ -99,10 +102,10 @@ func (s *Store) discardFollowers(ctx context.Context, op Operation, by By) ([]Ch
 	return slices.DeleteFunc(changes, leftAlone), err
 }
 
-func leftAlone(c Change) bool { return c.Err != nil }
+func leftAlone(c admintype.InboxChange) bool { return c.Err != nil }
 
 // Assign records who repairs dead, parked or blocked events, in one transaction and with an audit row for each.
-func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) ([]Change, error) {
+func (s *Store) Assign(ctx context.Context, owner string, op Operation, by inbox.By) ([]admintype.InboxChange, error) {
 	if !postgres.IsText(owner) {
 		return nil, kind.Invalid.New("inbox: assign: the owner has a NUL byte or invalid UTF-8")
 	}
@@ -114,7 +117,7 @@ func (s *Store) Assign(ctx context.Context, owner string, op Operation, by By) (
 //
 // Retry does not change when an event is due if its handler or call is running, or if a refill holds it. But Retry cannot always
 // tell that an event waits between two attempts of a round. Such an event may start that round again.
-func (s *Store) Retry(ctx context.Context, op Operation, by By) ([]Change, error) {
+func (s *Store) Retry(ctx context.Context, op Operation, by inbox.By) ([]admintype.InboxChange, error) {
 	changes, err := s.change(ctx, op, by, onlyParked, s.updating(retrySQL, by.Actor, by.Reason))
 	if op.Events == nil { // an event that has finished since the filter found it is no error
 		changes = slices.DeleteFunc(changes, leftAlone)

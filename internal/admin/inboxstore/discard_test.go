@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/admin/admintype"
+	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -35,33 +36,33 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 		testkit.Exec(t, db, statement)
 	}
 	named := func(ids ...string) inboxstore.Operation {
-		op := inboxstore.Operation{Events: []inboxstore.Ref{}}
+		op := inboxstore.Operation{Events: []inbox.Ref{}}
 		for _, id := range ids {
-			op.Events = append(op.Events, inboxstore.Ref{Consumer: "projection", EventID: id})
+			op.Events = append(op.Events, inbox.Ref{Consumer: "projection", EventID: id})
 		}
 		return op
 	}
 	for state, want := range map[string]int{"parked": 1, "blocked": 2, "waiting": 3, "dead": 13} {
-		page, err := store.List(t.Context(), inboxstore.Filter{State: state})
+		page, err := store.List(t.Context(), admintype.Filter{State: state})
 		require.NoError(t, err)
 		require.Len(t, page, want)
 	}
-	_, err := store.List(t.Context(), inboxstore.Filter{State: "done"})
+	_, err := store.List(t.Context(), admintype.Filter{State: "done"})
 	require.ErrorContains(t, err, "State")
-	groups, err := store.Groups(t.Context(), inboxstore.Filter{State: inboxstore.StateWaiting})
+	groups, err := store.Groups(t.Context(), admintype.Filter{State: public.StateWaiting})
 	require.NoError(t, err)
 	var grouped int64
 	for _, g := range groups {
 		grouped += g.Count
 	}
 	require.EqualValues(t, 3, grouped)
-	require.ErrorContains(t, admintype.ReplayRequest{Filter: inboxstore.Filter{State: "parked"}}.Validate(), "State")
+	require.ErrorContains(t, admintype.ReplayRequest{Filter: admintype.Filter{State: "parked"}}.Validate(), "State")
 	changes, err := store.Discard(t.Context(), named("e-000", "absent", "e-000"), operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 2)
 	require.Equal(t, "parked", changes[0].State)
 	require.NoError(t, changes[0].Err)
-	require.ErrorIs(t, changes[1].Err, inboxstore.ErrNotFound)
+	require.ErrorIs(t, changes[1].Err, inbox.ErrNotFound)
 	require.Equal(t, []string{"discarded", "parked", "blocked"}, []string{state(t, store, "e-000"), state(t, store, "e-005"), state(t, store, "e-010")})
 
 	_, err = store.Discard(t.Context(), named("e-010", "e-005"), operator)
@@ -84,21 +85,21 @@ func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 	changes, err := store.Assign(t.Context(), "bob", op, operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 12)
-	oneIsGone := []inboxstore.Ref{changes[0].Ref, {Consumer: "projection", EventID: "absent"}}
+	oneIsGone := []inbox.Ref{changes[0].Ref, {Consumer: "projection", EventID: "absent"}}
 	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{Events: oneIsGone, AllOrNone: true}, operator)
 	require.ErrorIs(t, err, confirmation.ErrChanged)
-	page, err := store.List(t.Context(), inboxstore.Filter{Owner: "bob"})
+	page, err := store.List(t.Context(), admintype.Filter{Owner: "bob"})
 	require.NoError(t, err)
 	require.Empty(t, page)
 	_, err = store.Assign(t.Context(), "bob", inboxstore.Operation{AllOrNone: true}, operator)
 	require.NoError(t, err)
-	page, err = store.List(t.Context(), inboxstore.Filter{Owner: "bob"})
+	page, err = store.List(t.Context(), admintype.Filter{Owner: "bob"})
 	require.NoError(t, err)
 	require.Len(t, page, 12)
-	_, err = store.Assign(t.Context(), "", inboxstore.Operation{Events: []inboxstore.Ref{{Consumer: "projection", EventID: "e-000"}}}, operator)
+	_, err = store.Assign(t.Context(), "", inboxstore.Operation{Events: []inbox.Ref{{Consumer: "projection", EventID: "e-000"}}}, operator)
 	require.NoError(t, err)
 	require.Equal(t, 13, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.assign'"))
-	_, err = store.Discard(t.Context(), inboxstore.Operation{}, inboxstore.By{})
+	_, err = store.Discard(t.Context(), inboxstore.Operation{}, inbox.By{})
 	require.ErrorContains(t, err, "Reason")
 }
 
@@ -113,18 +114,18 @@ func TestGroupsAreByConsumerTopicAndFingerprint(t *testing.T) {
 	testkit.Exec(t, db, "update millrace.inbox set fingerprint = $1, owner = case when event_id < 'e-2' then 'ann' else 'bob' end where event_id < 'e-4'",
 		inbox.Fingerprint(inbox.ClassPermanent, "order 1: no such currency"))
 	testkit.Exec(t, db, "update millrace.inbox set fingerprint = null where event_id >= 'e-4'")
-	groups, err := store.Groups(t.Context(), inboxstore.Filter{})
+	groups, err := store.Groups(t.Context(), admintype.Filter{})
 	require.NoError(t, err)
 	require.Len(t, groups, 2)
 	require.EqualValues(t, 4, groups[0].Count)
 	require.Equal(t, []string{"ann, bob", "e-3", "order 3: no such currency"}, []string{groups[0].Owner, groups[0].Example, groups[0].LastError})
 	require.Equal(t, inboxstore.NoFingerprint, groups[1].Fingerprint)
 	for _, g := range groups {
-		page, err := store.List(t.Context(), inboxstore.Filter{Consumer: g.Consumer, Topic: g.Topic, Fingerprint: g.Fingerprint})
+		page, err := store.List(t.Context(), admintype.Filter{Consumer: g.Consumer, Topic: g.Topic, Fingerprint: g.Fingerprint})
 		require.NoError(t, err)
 		require.Len(t, page, int(g.Count))
 	}
-	page, err := store.List(t.Context(), inboxstore.Filter{Since: groups[1].Newest})
+	page, err := store.List(t.Context(), admintype.Filter{Since: groups[1].Newest})
 	require.NoError(t, err)
 	require.Len(t, page, 1, "since its own time")
 }
@@ -145,7 +146,7 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 	require.NoError(t, err)
 	const due = "select coalesce(string_agg(event_id, ' '), '') from millrace.inbox where due_at <= now()"
 
-	parked := inboxstore.Filter{State: inbox.StateParked}
+	parked := admintype.Filter{State: inbox.StateParked}
 	changes, err := store.Retry(t.Context(), inboxstore.Operation{Filter: parked, DryRun: true}, operator)
 	require.NoError(t, err)
 	require.Len(t, changes, 4)
@@ -157,7 +158,7 @@ func TestRetryMakesOnlyIdleParkedEventsDue(t *testing.T) {
 	require.Equal(t, 4, testkit.Scan[int](t, db, "select count(*) from millrace.audit where action = 'inbox.retry'"))
 
 	for _, dryRun := range []bool{true, false} {
-		named := inboxstore.Selection{Events: []inboxstore.Ref{{Consumer: "c", EventID: "follower"}, {Consumer: "c", EventID: "dead"}}}
+		named := admintype.Selection{Events: []inbox.Ref{{Consumer: "c", EventID: "follower"}, {Consumer: "c", EventID: "dead"}}}
 		changes, err = store.Retry(t.Context(), inboxstore.Operation{Selection: named, DryRun: dryRun}, operator)
 		require.NoError(t, err)
 		require.ErrorIs(t, changes[0].Err, inboxstore.ErrNotParked)
@@ -178,15 +179,15 @@ func TestEventsAreSelectedByTenantKeyAndType(t *testing.T) {
 			parkBehind(t, store, e)
 		}
 	}
-	acme := inboxstore.Filter{State: inboxstore.StateWaiting, Tenant: `a"c,m{e}`}
-	for filter, want := range map[inboxstore.Filter]int{
+	acme := admintype.Filter{State: public.StateWaiting, Tenant: `a"c,m{e}`}
+	for filter, want := range map[admintype.Filter]int{
 		acme: 3, {State: "waiting", Tenant: acme.Tenant, EventType: "paid"}: 2, {State: "waiting", Key: "\xff\x00other"}: 1, {State: "waiting", Tenant: "a"}: 0,
 	} {
 		page, err := store.List(t.Context(), filter)
 		require.NoError(t, err)
 		require.Len(t, page, want, "%+v", filter)
 	}
-	keys, err := store.Keys(t.Context(), inboxstore.Filter{})
+	keys, err := store.Keys(t.Context(), admintype.Filter{})
 	require.NoError(t, err)
 	require.Len(t, keys, 2)
 	require.Equal(t, []any{acme.Tenant, int64(3)}, []any{keys[0].Tenant, keys[0].Count})

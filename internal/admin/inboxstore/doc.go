@@ -4,7 +4,7 @@
 // engine, internal/inbox, whose package comment defines the terms. The engine does not know this package.
 //
 //	store, err := inboxstore.NewStore(db, inboxstore.Config{})
-//	dead, err := store.List(ctx, inboxstore.Filter{Consumer: "billing"})
+//	dead, err := store.List(ctx, admintype.Filter{Consumer: "billing"})
 //
 // Begin with dead_letters.go. replay.go explains replays, and refill.go explains refills. The longer statements are in sql/.
 package inboxstore

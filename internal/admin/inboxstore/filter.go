@@ -9,6 +9,8 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/errorpattern"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/consumer/errortext"
@@ -24,14 +26,14 @@ var (
 )
 
 // complete sets the defaults of a filter, and validates it.
-func complete(f *Filter) error {
+func complete(f *admintype.Filter) error {
 	f.State = cmp.Or(f.State, inbox.StateDead)
 	f.Limit = cmp.Or(f.Limit, 100)
 	return kind.Invalid.Mark(f.Validate())
 }
 
 // summarize runs a statement that takes the parameters of filter.sql and a limit.
-func summarize[T any](ctx context.Context, s *Store, template string, filter Filter, columns func(*T) []any) ([]T, error) {
+func summarize[T any](ctx context.Context, s *Store, template string, filter admintype.Filter, columns func(*T) []any) ([]T, error) {
 	if err := complete(&filter); err != nil {
 		return nil, err
 	}
@@ -39,7 +41,7 @@ func summarize[T any](ctx context.Context, s *Store, template string, filter Fil
 }
 
 // filterArguments returns $1 to $11, the parameters of filter.sql.
-func filterArguments(f Filter) []any {
+func filterArguments(f admintype.Filter) []any {
 	var until, key any // nil becomes NULL, which matches everything
 	if !f.Until.IsZero() {
 		until = f.Until
@@ -62,7 +64,7 @@ func filterArguments(f Filter) []any {
 
 // selectedStates returns the states of the rows that a value of Filter.State selects.
 func selectedStates(state string) []string {
-	if state == StateWaiting {
+	if state == public.StateWaiting {
 		return []string{inbox.StateParked, inbox.StateBlocked}
 	}
 	return []string{state}
@@ -81,7 +83,7 @@ func (s *Store) filtered(template, state string) string {
 
 // Errors counts the distinct last errors of the selected events, the most frequent first. It tells "HTTP 503" from "HTTP 402", which
 // have one fingerprint. It reads the error of every selected event.
-func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, error) {
+func (s *Store) Errors(ctx context.Context, selection admintype.Selection) ([]admintype.ErrorCount, error) {
 	if err := complete(&selection.Filter); err != nil {
 		return nil, failed("errors", err)
 	}
@@ -91,12 +93,12 @@ func (s *Store) Errors(ctx context.Context, selection Selection) ([]ErrorCount, 
 
 // countErrors counts the errors of each group by their pattern, the most frequent first. The statement must return consumer, topic,
 // fingerprint and last error for each event.
-func (s *Store) countErrors(ctx context.Context, statement string, args []any) ([]ErrorCount, error) {
+func (s *Store) countErrors(ctx context.Context, statement string, args []any) ([]admintype.ErrorCount, error) {
 	var (
-		group ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
+		group admintype.ErrorCount // only Consumer, Topic and Fingerprint are set, so it can be the key of tallies
 		text  string
 	)
-	tallies := map[ErrorCount]*errorpattern.Tally{} // a Tally merges texts that differ only in parts such as ids
+	tallies := map[admintype.ErrorCount]*errorpattern.Tally{} // a Tally merges texts that differ only in parts such as ids
 	columns := []any{&group.Consumer, &group.Topic, &group.Fingerprint, &text}
 	err := postgres.Each(ctx, s.db, statement, args, func(scan postgres.Scan) error {
 		if err := scan(columns...); err != nil {
@@ -113,14 +115,14 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 	if err != nil {
 		return nil, err
 	}
-	counts := []ErrorCount{}
+	counts := []admintype.ErrorCount{}
 	for count, tally := range tallies {
 		for pattern, n := range tally.Patterns() {
 			count.Pattern, count.Count = pattern, n
 			counts = append(counts, count)
 		}
 	}
-	slices.SortFunc(counts, func(a, b ErrorCount) int {
+	slices.SortFunc(counts, func(a, b admintype.ErrorCount) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Pattern, b.Pattern),
 			cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Fingerprint, b.Fingerprint))
 	})
@@ -128,8 +130,8 @@ func (s *Store) countErrors(ctx context.Context, statement string, args []any) (
 }
 
 // Errors returns the group's part of a result of Store.Errors.
-func (g Group) Errors(counts []ErrorCount) []ErrorCount {
-	own := []ErrorCount{}
+func (g Group) Errors(counts []admintype.ErrorCount) []admintype.ErrorCount {
+	own := []admintype.ErrorCount{}
 	for _, c := range counts {
 		if c.Fingerprint == g.Fingerprint && c.Consumer == g.Consumer && c.Topic == g.Topic {
 			own = append(own, c)

@@ -16,7 +16,9 @@ import (
 
 	"github.com/lib/pq"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 var (
@@ -32,7 +34,7 @@ var (
 
 // Trace is the history of one event across all consumers.
 type Trace struct {
-	Rows       []DeadLetter // the inbox row of each consumer that knows the event, in any state
+	Rows       []inbox.DeadLetter // the inbox row of each consumer that knows the event, in any state
 	Duplicates []SuppressedDelivery
 	Replays    []TracedReplay
 	Audit      []AuditEntry // operators' actions, in both inbox and outbox
@@ -58,7 +60,7 @@ func (s *Store) Trace(ctx context.Context, eventID string) (t Trace, err error) 
 	}
 	for _, name := range names {
 		d, err := s.Show(ctx, name, eventID)
-		if errors.Is(err, ErrNotFound) { // retention has just deleted the row
+		if errors.Is(err, inbox.ErrNotFound) { // retention has just deleted the row
 			continue
 		}
 		if err != nil {
@@ -81,7 +83,7 @@ const maxTraced = 1000
 
 // CompleteTraces adds at most limit duplicates and audit entries to the trace of each event, and the replays of the rows. It needs only
 // a peer's privileges.
-func CompleteTraces(ctx context.Context, db postgres.Querier, schema string, of map[string]*Trace, rows []DeadLetter, limit int) error {
+func CompleteTraces(ctx context.Context, db postgres.Querier, schema string, of map[string]*Trace, rows []inbox.DeadLetter, limit int) error {
 	var consumers, rowIDs pq.StringArray
 	for _, d := range rows {
 		consumers, rowIDs = append(consumers, d.Consumer), append(rowIDs, d.EventID)
@@ -124,9 +126,9 @@ func CompleteTraces(ctx context.Context, db postgres.Querier, schema string, of 
 // TracedReplay is a replay that selected the event.
 type TracedReplay struct {
 	ReplayID string
-	Event    ReplayEvent
+	Event    admintype.ReplayEvent
 	BeganAt  time.Time
-	By       By
+	By       inbox.By
 }
 
 // SuppressedDelivery is a delivery that was acknowledged without being handled, because its event_id was known.

@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	operator  = inboxstore.By{Actor: "ann", Reason: "handler mended"}
+	operator  = inbox.By{Actor: "ann", Reason: "handler mended"}
 	errEffect = errors.New("effect failed")
 )
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 var (
@@ -33,23 +34,23 @@ var (
 // Pause says who has paused a consumer, and why.
 type Pause struct {
 	Consumer string
-	By       By
+	By       inbox.By
 	Since    time.Time
 }
 
 // Pause pauses a consumer, with an audit row. A dry run only checks.
-func (s *Store) Pause(ctx context.Context, consumer string, by By, dryRun bool) error {
+func (s *Store) Pause(ctx context.Context, consumer string, by inbox.By, dryRun bool) error {
 	return failed(fmt.Sprintf("pause consumer %q", consumer), s.setPaused(ctx, consumer, true, by, dryRun))
 }
 
 // Resume ends a pause.
-func (s *Store) Resume(ctx context.Context, consumer string, by By, dryRun bool) error {
+func (s *Store) Resume(ctx context.Context, consumer string, by inbox.By, dryRun bool) error {
 	return failed(fmt.Sprintf("resume consumer %q", consumer), s.setPaused(ctx, consumer, false, by, dryRun))
 }
 
 // setPaused returns ErrPaused or ErrNotPaused if the consumer is in that state already.
-func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by By, dryRun bool) error {
-	if err := ValidateBy(by); err != nil {
+func (s *Store) setPaused(ctx context.Context, consumer string, paused bool, by inbox.By, dryRun bool) error {
+	if err := inbox.ValidateBy(by); err != nil {
 		return err
 	}
 	statement, errAlready := resumeSQL, ErrNotPaused

@@ -11,18 +11,20 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+
+	"github.com/millrace-go/millrace/admin/admintype"
 )
 
 // maxDifferences is how many differences a PayloadDiff lists.
 const maxDifferences = 1000
 
 // DiffPayloads compares two payloads. JSON numbers differ when they are written differently.
-func DiffPayloads(old, changed []byte) PayloadDiff {
-	d := PayloadDiff{OldBytes: len(old), NewBytes: len(changed), FirstByte: firstDifference(old, changed)}
+func DiffPayloads(old, changed []byte) admintype.PayloadDiff {
+	d := admintype.PayloadDiff{OldBytes: len(old), NewBytes: len(changed), FirstByte: firstDifference(old, changed)}
 	before, okBefore := decodeJSON(old)
 	after, okAfter := decodeJSON(changed)
 	if okBefore && okAfter {
-		d.Differences = []PayloadDifference{}
+		d.Differences = []admintype.PayloadDifference{}
 		compareJSON(&d, "", before, after)
 	}
 	return d
@@ -58,7 +60,7 @@ type absent struct{}
 
 // compareJSON adds the differences between two JSON values, which are at path in their documents. It descends into two objects or two
 // arrays. Any other pair is one difference, unless the values are equal.
-func compareJSON(d *PayloadDiff, path jsontext.Pointer, before, after any) {
+func compareJSON(d *admintype.PayloadDiff, path jsontext.Pointer, before, after any) {
 	if len(d.Differences) == maxDifferences {
 		return
 	}
@@ -79,7 +81,7 @@ func compareJSON(d *PayloadDiff, path jsontext.Pointer, before, after any) {
 		}
 	}
 	if !reflect.DeepEqual(before, after) {
-		d.Differences = append(d.Differences, PayloadDifference{Path: string(path), Old: encoded(before), New: encoded(after)})
+		d.Differences = append(d.Differences, admintype.PayloadDifference{Path: string(path), Old: encoded(before), New: encoded(after)})
 	}
 }
 

@@ -88,11 +88,11 @@ const replayErrorsSQL = `select consumer, topic, coalesce(fingerprint, 'none'), 
 
 // ReplayPlan is what BeginReplay would do.
 type ReplayPlan struct {
-	Count   int           // events that would be replayed
-	Confirm string        // names those events, for BeginReplay
-	Parts   []ReplayPart  // counts of all selected events
-	Refused []ReplayEvent // the first 1000 events that would be skipped
-	Errors  []ErrorCount  // the last errors of the events that would be replayed
+	Count   int                     // events that would be replayed
+	Confirm string                  // names those events, for BeginReplay
+	Parts   []admintype.ReplayPart  // counts of all selected events
+	Refused []admintype.ReplayEvent // the first 1000 events that would be skipped
+	Errors  []admintype.ErrorCount  // the last errors of the events that would be replayed
 }
 
 // previewSQL returns a statement that selects the dead letters of a request, as the table picked, and then runs query on them.
@@ -111,7 +111,7 @@ func (s *Store) PlanReplay(ctx context.Context, request admintype.ReplayRequest)
 		plan.Errors, err = s.countErrors(ctx, s.previewSQL(replayErrorsSQL), args)
 		return err
 	})
-	parts, err := postgres.Collect(ctx, s.db, func(p *ReplayPart) []any {
+	parts, err := postgres.Collect(ctx, s.db, func(p *admintype.ReplayPart) []any {
 		return []any{&p.Consumer, &p.Topic, &p.State, &p.Refusal, &p.Count, &digest}
 	}, s.previewSQL(replayPlanSQL), args...)
 	if err := cmp.Or(err, counting.Wait()); err != nil {
@@ -129,7 +129,7 @@ func (s *Store) PlanReplay(ctx context.Context, request admintype.ReplayRequest)
 	if refused == 0 {
 		return plan, nil
 	}
-	plan.Refused, err = postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
+	plan.Refused, err = postgres.Collect(ctx, s.db, func(e *admintype.ReplayEvent) []any {
 		e.Result = "skipped"
 		return []any{&e.Consumer, &e.EventID, &e.Detail}
 	}, s.previewSQL(replayRefusedSQL), args...)

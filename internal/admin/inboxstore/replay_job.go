@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 var (
@@ -42,10 +43,10 @@ var ErrNotStopped = kind.Conflict.New("not stopped")
 // events and an audit row.
 //
 // confirm is a ReplayPlan.Confirm, or confirmation.Any. BeginReplay returns ErrNotFound if the selection is empty.
-func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest, confirm string, by By) (ReplayJob, error) {
+func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest, confirm string, by inbox.By) (admintype.ReplayJob, error) {
 	record, err := s.record(request)
-	if err := errors.Join(err, ValidateBy(by)); err != nil {
-		return ReplayJob{}, failed("begin replay", err)
+	if err := errors.Join(err, inbox.ValidateBy(by)); err != nil {
+		return admintype.ReplayJob{}, failed("begin replay", err)
 	}
 	id := uuid.Must(uuid.NewV7()).String()
 	perSecond, maxErrorRatio := cmp.Or(request.PerSecond, 50), cmp.Or(request.MaxErrorRatio, 0.5)
@@ -63,10 +64,10 @@ func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest
 		if err := confirmation.Check(confirm, confirmation.Counted(count, digest)); err != nil || picked > 0 {
 			return err
 		}
-		return ErrNotFound
+		return inbox.ErrNotFound
 	})
 	if err != nil {
-		return ReplayJob{}, failed("begin replay", err)
+		return admintype.ReplayJob{}, failed("begin replay", err)
 	}
 	// Read the job even if ctx has ended. The replay exists now, and without its id the caller could not stop it.
 	ctx, cancel := postgres.Settling(ctx)
@@ -75,10 +76,10 @@ func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest
 }
 
 // ReplayJob returns a replay with its counts. It returns ErrNotFound for an unknown id.
-func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
-	var j ReplayJob
+func (s *Store) ReplayJob(ctx context.Context, id string) (admintype.ReplayJob, error) {
+	var j admintype.ReplayJob
 	var selection string
-	err := ErrNotFound // an id that is no UUID names no replay
+	err := inbox.ErrNotFound // an id that is no UUID names no replay
 	if parsed, parseErr := uuid.Parse(id); parseErr == nil {
 		err = postgres.QueryRow(ctx, s.db, s.SQL(replayReportSQL), parsed.String()).Scan(
 			&j.ID, &j.State, &selection, &j.By.Actor, &j.By.Reason, &j.Override, &j.PerSecond, &j.MaxErrorRatio,
@@ -86,10 +87,10 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 			&j.Total, &j.Waiting, &j.Released, &j.Done, &j.Failed, &j.Skipped, &j.Quarantined, &j.StoppedBy, &j.Parked)
 	}
 	if errors.Is(err, sql.ErrNoRows) {
-		err = ErrNotFound
+		err = inbox.ErrNotFound
 	}
 	if err != nil {
-		return ReplayJob{}, fmt.Errorf("inbox: replay %s: %w", id, err)
+		return admintype.ReplayJob{}, fmt.Errorf("inbox: replay %s: %w", id, err)
 	}
 	j.Selection = json.RawMessage(selection)
 	j.CreatedAt, j.UpdatedAt = j.CreatedAt.UTC(), j.UpdatedAt.UTC()
@@ -97,15 +98,15 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (ReplayJob, error) {
 }
 
 // ReplayEvents returns the events of a replay whose N is greater than after, in order. The limit must be between 1 and MaxPage.
-func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit int) ([]ReplayEvent, error) {
-	if limit < 1 || limit > MaxPage {
-		return nil, fmt.Errorf("inbox: replay: limit %d is not between 1 and %d", limit, MaxPage)
+func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit int) ([]admintype.ReplayEvent, error) {
+	if limit < 1 || limit > admintype.MaxPage {
+		return nil, fmt.Errorf("inbox: replay: limit %d is not between 1 and %d", limit, admintype.MaxPage)
 	}
 	parsed, err := uuid.Parse(id)
 	if err != nil {
-		return nil, fmt.Errorf("inbox: replay %s: %w", id, ErrNotFound)
+		return nil, fmt.Errorf("inbox: replay %s: %w", id, inbox.ErrNotFound)
 	}
-	events, err := postgres.Collect(ctx, s.db, func(e *ReplayEvent) []any {
+	events, err := postgres.Collect(ctx, s.db, func(e *admintype.ReplayEvent) []any {
 		return []any{&e.N, &e.Consumer, &e.EventID, &e.Result, &e.Detail, &e.At, &e.Waits, &e.Error}
 	}, s.SQL(replayResultsSQL), parsed.String(), after, limit)
 	return events, failed("replay "+id, err)
@@ -113,9 +114,9 @@ func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit 
 
 // ResumeReplay continues a replay that has stopped or waits for a consumer's pause, and frees its lease. The count of failures starts
 // again at zero. A maxErrorRatio above 0 replaces the limit. The errors are ErrNotFound and ErrNotStopped.
-func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio float64, by By, dryRun bool) (ReplayJob, error) {
+func (s *Store) ResumeReplay(ctx context.Context, id string, maxErrorRatio float64, by inbox.By, dryRun bool) (admintype.ReplayJob, error) {
 	job, err := s.ReplayJob(ctx, id)
-	if err := errors.Join(err, ValidateBy(by)); err != nil || dryRun && job.State != "done" {
+	if err := errors.Join(err, inbox.ValidateBy(by)); err != nil || dryRun && job.State != "done" {
 		return job, err
 	}
 	var resumed int64

@@ -23,6 +23,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
@@ -64,7 +65,7 @@ type replayRun struct {
 	lease  *lease.Row // statements name its end, Until, to prove that this process still has it
 
 	// start reads these settings from the replay's row.
-	by         By
+	by         inbox.By
 	perSecond  float64
 	maxRatio   float64
 	minResults int64
@@ -88,7 +89,7 @@ type replayRun struct {
 // replayItem is an event that waits for its release.
 type replayItem struct {
 	n int64
-	Ref
+	inbox.Ref
 	deaths int // how often the event had died when it was selected; another number shows that somebody else has replayed it since
 }
 

@@ -91,7 +91,7 @@ func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.
 	ids := buryMany(t, store, 2)
 	testkit.Exec(t, db, "update millrace.inbox set created_at = now() - interval '15 days' where event_id = $1", ids[0])
 	named := fast
-	named.Events = []inboxstore.Ref{{Consumer: "projection", EventID: ids[0]}, {Consumer: "projection", EventID: "absent"}, {Consumer: "projection", EventID: ids[0]}}
+	named.Events = []inbox.Ref{{Consumer: "projection", EventID: ids[0]}, {Consumer: "projection", EventID: "absent"}, {Consumer: "projection", EventID: ids[0]}}
 	plan, err := store.PlanReplay(t.Context(), named)
 	require.NoError(t, err)
 	require.Zero(t, plan.Count)
@@ -127,23 +127,23 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 	buryMany(t, store, 2)
 	for name, request := range map[string]admintype.ReplayRequest{
 		"PerSecond": {PerSecond: -1}, "MaxErrorRatio": {MaxErrorRatio: 1.1},
-		"MinResults": {MinResults: -1}, "Override": {Override: "\x00"}, "Events": {Selection: inboxstore.Selection{Events: []inboxstore.Ref{}}},
+		"MinResults": {MinResults: -1}, "Override": {Override: "\x00"}, "Events": {Selection: admintype.Selection{Events: []inbox.Ref{}}},
 	} {
 		require.ErrorContains(t, request.Validate(), name)
 	}
 	_, err := store.BeginReplay(t.Context(), admintype.ReplayRequest{}, confirmation.Of("another"), operator)
 	require.ErrorContains(t, err, "2 would change, not 1")
 	require.ErrorIs(t, err, confirmation.ErrChanged)
-	_, err = store.BeginReplay(t.Context(), admintype.ReplayRequest{}, confirmation.Any, inboxstore.By{})
+	_, err = store.BeginReplay(t.Context(), admintype.ReplayRequest{}, confirmation.Any, inbox.By{})
 	require.ErrorContains(t, err, "Reason")
-	nothing := admintype.ReplayRequest{Filter: inboxstore.Filter{Topic: "absent"}}
+	nothing := admintype.ReplayRequest{Filter: admintype.Filter{Topic: "absent"}}
 	_, err = store.BeginReplay(t.Context(), nothing, confirmation.Any, operator)
-	require.ErrorIs(t, err, inboxstore.ErrNotFound)
+	require.ErrorIs(t, err, inbox.ErrNotFound)
 	_, err = store.BeginReplay(t.Context(), nothing, confirmation.Of("another"), operator)
 	require.ErrorIs(t, err, confirmation.ErrChanged)
 	for _, id := range []string{"", "nonsense", uuid.NewString()} {
 		_, err = store.ReplayJob(t.Context(), id)
-		require.ErrorIs(t, err, inboxstore.ErrNotFound)
+		require.ErrorIs(t, err, inbox.ErrNotFound)
 	}
 	require.Zero(t, testkit.Scan[int](t, db, "select (select count(*) from millrace.replay) + (select count(*) from millrace.audit)"))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/lease"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -125,16 +126,16 @@ func (r *Replayer) driveAndLog(ctx context.Context, id string, logger watermill.
 //
 // Drive returns ErrNotFound for an unknown id, and ErrReplayHeld while another process drives the replay. It returns
 // ErrReplayStopped if an operator has stopped it or too many events have failed, in this call or earlier.
-func (r *Replayer) Drive(ctx context.Context, id string) (ReplayJob, error) {
+func (r *Replayer) Drive(ctx context.Context, id string) (admintype.ReplayJob, error) {
 	// A replay may take hours, so it has no time limit. Attend ends it only if the database stops answering.
-	return postgres.Attend(ctx, func(ctx context.Context) (ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
+	return postgres.Attend(ctx, func(ctx context.Context) (admintype.ReplayJob, error) { return r.driveAndRead(ctx, id) }, r.store.db)
 }
 
 // driveAndRead drives a replay if it is running, and returns the replay as it is afterwards.
-func (r *Replayer) driveAndRead(ctx context.Context, id string) (ReplayJob, error) {
+func (r *Replayer) driveAndRead(ctx context.Context, id string) (admintype.ReplayJob, error) {
 	job, err := r.store.ReplayJob(ctx, id)
 	if err != nil {
-		return ReplayJob{}, err
+		return admintype.ReplayJob{}, err
 	}
 	if job.State == "running" {
 		err = r.drive(ctx, job.ID)

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -31,7 +32,7 @@ func TestAHandlerThatStaysBrokenIsQuarantinedAndAMendedOneGetsEachEventOnceInOrd
 	plan, err := store.PlanReplay(t.Context(), fast)
 	require.NoError(t, err)
 	require.Zero(t, plan.Count)
-	require.Equal(t, []inboxstore.ReplayPart{{Consumer: "projection", Topic: "orders", State: "dead", Refusal: inboxstore.RefusedQuarantined, Count: 50}}, plan.Parts)
+	require.Equal(t, []admintype.ReplayPart{{Consumer: "projection", Topic: "orders", State: "dead", Refusal: inboxstore.RefusedQuarantined, Count: 50}}, plan.Parts)
 	require.Len(t, plan.Refused, 50)
 	job, err := replayer.Drive(t.Context(), begin(t, store, fast).ID)
 	require.NoError(t, err)

@@ -106,10 +106,10 @@ func byKey(ids []string) [5][]string {
 }
 
 var fast = admintype.ReplayRequest{
-	Filter: inboxstore.Filter{Consumer: "projection"}, PerSecond: 10_000, MaxErrorRatio: 1,
+	Filter: admintype.Filter{Consumer: "projection"}, PerSecond: 10_000, MaxErrorRatio: 1,
 }
 
-func begin(t *testing.T, store *inboxstore.Store, request admintype.ReplayRequest) inboxstore.ReplayJob {
+func begin(t *testing.T, store *inboxstore.Store, request admintype.ReplayRequest) admintype.ReplayJob {
 	t.Helper()
 	job, err := store.BeginReplay(t.Context(), request, confirmation.Any, operator)
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 	// that are done.
 	require.NoError(t, store.Replay(t.Context(), "projection", ids[0], operator))
 	testkit.Exec(t, db, "update millrace.inbox set deaths = 2, replays = 1 where event_id = $1", ids[1])
-	_, err := store.Discard(t.Context(), inboxstore.Operation{Events: []inboxstore.Ref{{Consumer: "projection", EventID: ids[2]}}}, operator)
+	_, err := store.Discard(t.Context(), inboxstore.Operation{Events: []inbox.Ref{{Consumer: "projection", EventID: ids[2]}}}, operator)
 	require.NoError(t, err)
 	testkit.Exec(t, db, "delete from millrace.inbox where event_id = $1", ids[3])
 	testkit.Exec(t, db, "update millrace.inbox set state = 'done' where event_id = $1", ids[4])
@@ -231,7 +231,7 @@ func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
 	buryMany(t, store, 3)
 	job := begin(t, store, fast)
 	done := make(chan error, 1)
-	var report inboxstore.ReplayJob
+	var report admintype.ReplayJob
 	replayer := newReplayer(t, db, inboxstore.ReplayerConfig{})
 	go func() {
 		var err error

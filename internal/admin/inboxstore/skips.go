@@ -10,6 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/inbox"
 )
 
 // A consumer records an event as a skip if none of its processes has a route for the type. An operator can refill such an event
@@ -45,7 +46,7 @@ type Skipped struct {
 // only their traces still show the skip. The change and its audit row are atomic.
 //
 // It returns the events that it has found. It changes none of them in a dry run, or if their digest differs from a given one.
-func (s *Store) DismissSkipped(ctx context.Context, skips Skips, digest *string, by By, dryRun bool) (Skipped, error) {
+func (s *Store) DismissSkipped(ctx context.Context, skips Skips, digest *string, by inbox.By, dryRun bool) (Skipped, error) {
 	// The statement may take long, so it has no time limit. Attend ends it only if the database stops answering.
 	return postgres.Attend(ctx, func(ctx context.Context) (k Skipped, err error) {
 		err = postgres.QueryRow(ctx, s.db, s.SQL(dismissSQL), skips.Consumer, skips.Topic, skips.Type, dryRun, digest, by.Actor, by.Reason).Scan(&k.Events, &k.Digest)

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/admin/admintype"
+	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -110,7 +112,7 @@ var groupsSQL string
 
 // Groups groups the events that match filter by consumer, topic and fingerprint. The largest group comes first.
 // filter.Limit limits the number of groups. A group can hold several errors: see Errors.
-func (s *Store) Groups(ctx context.Context, filter Filter) ([]Group, error) {
+func (s *Store) Groups(ctx context.Context, filter admintype.Filter) ([]Group, error) {
 	groups, err := summarize(ctx, s, groupsSQL, filter, func(g *Group) []any {
 		return []any{
 			&g.Consumer, &g.Topic, &g.Fingerprint, &g.Count, &g.Oldest, &g.Newest, &g.ErrorClass, &g.LastError, &g.Example, &g.Owner, &g.Replays,
@@ -160,8 +162,8 @@ type KeyCount struct {
 // Keys returns the keys that have the most events that match filter, the largest count first. filter.Limit limits the number of
 // keys. Here the default of filter.State is StateWaiting. Keys reads every event in that state, and counts a topic's events
 // without a key as one key.
-func (s *Store) Keys(ctx context.Context, filter Filter) ([]KeyCount, error) {
-	filter.State = cmp.Or(filter.State, StateWaiting)
+func (s *Store) Keys(ctx context.Context, filter admintype.Filter) ([]KeyCount, error) {
+	filter.State = cmp.Or(filter.State, public.StateWaiting)
 	keys, err := summarize(ctx, s, keysSQL, filter, func(k *KeyCount) []any {
 		return []any{&k.Consumer, &k.Topic, &k.Key, &k.Tenant, &k.Count, &k.Oldest, &k.LastError, &k.Keyless}
 	})

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/admin/admintype"
-	public "github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
@@ -49,42 +47,3 @@ func failed(operation string, err error) error {
 	}
 	return fmt.Errorf("inbox: %s: %w", operation, err)
 }
-
-// The engine has these, because a program can show and replay one event.
-type (
-	DeadLetter = inbox.DeadLetter
-	Ref        = inbox.Ref
-	Cursor     = inbox.Cursor
-	By         = inbox.By
-)
-
-// See the engine.
-var (
-	ErrNotFound = inbox.ErrNotFound
-	ErrNotDead  = inbox.ErrNotDead
-	ValidateBy  = inbox.ValidateBy
-)
-
-// DefaultDedupWindow is the engine's.
-const DefaultDedupWindow = inbox.DefaultDedupWindow
-
-// Package admin passes these on to its callers.
-type (
-	Filter            = admintype.Filter
-	Selection         = admintype.Selection
-	ErrorCount        = admintype.ErrorCount
-	ReplayJob         = admintype.ReplayJob
-	ReplayEvent       = admintype.ReplayEvent
-	ReplayPart        = admintype.ReplayPart
-	Corrected         = admintype.Corrected
-	PayloadDiff       = admintype.PayloadDiff
-	PayloadDifference = admintype.PayloadDifference
-	Change            = admintype.InboxChange
-)
-
-// See package admintype.
-const (
-	MaxPage      = admintype.MaxPage
-	MaxSelection = admintype.MaxSelection
-	StateWaiting = public.StateWaiting
-)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
@@ -251,7 +252,7 @@ func (q Query) asTenant(ctx context.Context, text string) (Guessed, error) {
 	if err != nil {
 		return g, err
 	}
-	states, err := OtherStates(ctx, store, inboxstore.Filter{Tenant: text})
+	states, err := OtherStates(ctx, store, admintype.Filter{Tenant: text})
 	g.Tenant = len(states) > 0
 	return g, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery/fate"
 	"github.com/millrace-go/millrace/internal/format/prose"
+	engine "github.com/millrace-go/millrace/internal/inbox"
 )
 
 //go:embed sql/wait.sql
@@ -75,7 +76,7 @@ func (r *History) ReadWaits(ctx context.Context, db *sql.DB, schema string) ([]W
 	if err != nil {
 		return nil, err
 	}
-	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(d inboxstore.DeadLetter) bool {
+	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(d engine.DeadLetter) bool {
 		return d.State != inbox.StateParked && d.State != inbox.StateBlocked
 	})
 	absent := slices.DeleteFunc(slices.Clone(r.Absent), func(a Absence) bool { return a.State != Awaiting })
@@ -155,7 +156,7 @@ func (r *History) waitsInOutbox(ctx context.Context, db *sql.DB, schema string) 
 
 // waitingRow is a parked or blocked event with its row of wait.sql.
 type waitingRow struct {
-	inboxstore.DeadLetter
+	engine.DeadLetter
 
 	now            time.Time
 	paused         bool

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/millrace-go/millrace/internal/admin/inboxstore"
+	"github.com/millrace-go/millrace/admin/admintype"
 	"github.com/millrace-go/millrace/internal/admin/stuck"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -122,7 +122,7 @@ func (r Resolver) withoutRows(ctx context.Context) (ids []string, err error) {
 	for _, note := range notes {
 		ids = append(ids, note.EventID)
 	}
-	unknown, err := calls.List(ctx, r.DB, r.Schema, calls.Filter{}, inboxstore.MaxSelection)
+	unknown, err := calls.List(ctx, r.DB, r.Schema, calls.Filter{}, admintype.MaxSelection)
 	for _, call := range unknown {
 		ids = append(ids, call.EventID)
 	}
