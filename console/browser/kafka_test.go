@@ -1,4 +1,4 @@
-//go:build gate
+//go:build full
 
 package browser_test
 
