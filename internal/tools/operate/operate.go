@@ -38,38 +38,47 @@ func (op Operation) events() admin.ParkedSelection {
 	return admin.ParkedSelection{EventIDs: op.EventIDs, Filter: op.Matching}
 }
 
+// Retry applies admin.Client.RetryParked.
 func (o *Operator) Retry(ctx context.Context, op Operation) ([]admintype.OutboxChange, error) {
 	return o.each(ctx, o.client.RetryParked(op.events()), op)
 }
 
+// Skip applies admin.Client.SkipParked.
 func (o *Operator) Skip(ctx context.Context, op Operation) ([]admintype.OutboxChange, error) {
 	return o.each(ctx, o.client.SkipParked(op.events()), op)
 }
 
+// Discard applies admin.Client.DiscardParked.
 func (o *Operator) Discard(ctx context.Context, op Operation) ([]admintype.OutboxChange, error) {
 	return o.each(ctx, o.client.DiscardParked(op.events()), op)
 }
 
+// Edit applies admin.Client.EditParked.
 func (o *Operator) Edit(ctx context.Context, edit admintype.Edit, op Operation) ([]admintype.OutboxChange, error) {
 	return o.each(ctx, o.client.EditParked(op.events(), edit), op)
 }
 
+// Assign applies admin.Client.AssignParked.
 func (o *Operator) Assign(ctx context.Context, owner string, op Operation) ([]admintype.OutboxChange, error) {
 	return o.each(ctx, o.client.AssignParked(op.events(), owner), op)
 }
 
+// Pause applies admin.Client.PauseSending.
 func (o *Operator) Pause(ctx context.Context, p admintype.Pause, dryRun bool) error {
 	return o.one(ctx, o.client.PauseSending(p), p.Reason, dryRun)
 }
 
+// Resume applies admin.Client.ResumeSending.
 func (o *Operator) Resume(ctx context.Context, p admintype.Pause, dryRun bool) error {
 	return o.one(ctx, o.client.ResumeSending(p), p.Reason, dryRun)
 }
 
+// ConfirmPartitions applies admin.Client.ConfirmPartitions.
 func (o *Operator) ConfirmPartitions(ctx context.Context, topic string, partitions int32, reason string, dryRun bool) error {
 	return o.one(ctx, o.client.ConfirmPartitions(topic, partitions), reason, dryRun)
 }
 
+// ConfirmCluster applies admin.Client.ConfirmCluster.
 func (o *Operator) ConfirmCluster(ctx context.Context, id, reason string, dryRun bool) error {
 	return o.one(ctx, o.client.ConfirmCluster(id), reason, dryRun)
 }
