@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -22,8 +21,6 @@ import (
 )
 
 var (
-	//go:embed sql/outbox_audit.sql
-	outboxAuditSQL string
 	//go:embed sql/outbox_pause.sql
 	outboxPauseSQL string
 	//go:embed sql/outbox_resume.sql
@@ -31,9 +28,6 @@ var (
 	//go:embed sql/outbox_confirm.sql
 	outboxConfirmSQL string
 )
-
-// outboxControlSQL makes the relays read parked rows and pauses again after the transaction commits.
-const outboxControlSQL = `update {{schema}}.outbox_control set version = version + 1`
 
 // PauseSending stops all relays from sending the events of a topic, or of an aggregate in all topics, until ResumeSending. Set only
 // the Topic of target, or its AggregateType and AggregateID. Sends in progress finish, and the pause outlasts restarts. If it exists
@@ -51,11 +45,11 @@ func (c *Client) ResumeSending(target admintype.Pause) Change[struct{}] {
 	})
 }
 
-func pauseAudit(p admintype.Pause) outboxAudit {
+func pauseAudit(p admintype.Pause) outboxstore.Audited {
 	if p.Topic == "" {
-		return outboxAudit{p.String(), map[string]any{"aggregate_type": p.AggregateType, "aggregate_id": p.AggregateID}}
+		return outboxstore.Audited{Subject: p.String(), Detail: map[string]any{"aggregate_type": p.AggregateType, "aggregate_id": p.AggregateID}}
 	}
-	return outboxAudit{p.String(), map[string]any{"topic": p.Topic}}
+	return outboxstore.Audited{Subject: p.String(), Detail: map[string]any{"topic": p.Topic}}
 }
 
 // ConfirmPartitions lets relays send to a topic again after its number of partitions has changed: see outbox.Partitions. Apply it after
@@ -72,7 +66,7 @@ func (c *Client) ConfirmPartitions(topic string, partitions int32) Change[struct
 	if partitions < 1 {
 		invalid = errors.Join(invalid, fmt.Errorf("partitions %d is not positive", partitions))
 	}
-	entry := outboxAudit{"topic " + topic, map[string]any{"topic": topic, "partitions": partitions}}
+	entry := outboxstore.Audited{Subject: "topic " + topic, Detail: map[string]any{"topic": topic, "partitions": partitions}}
 	return c.ofRelays("confirm", entry, invalid, outboxstore.ErrConfirmed, func(ctx context.Context, tx *sql.Tx, _ inbox.By, _ map[string]any) (sql.Result, error) {
 		if err := c.requirePartitions(ctx, topic, int(partitions)); err != nil {
 			return nil, err
@@ -114,7 +108,7 @@ func (c *Client) ConfirmCluster(id string) Change[struct{}] {
 	if id == "" || !postgres.IsText(id) {
 		invalid = fmt.Errorf("%q is no cluster's id", id)
 	}
-	entry := outboxAudit{"cluster " + id, map[string]any{"cluster": id}}
+	entry := outboxstore.Audited{Subject: "cluster " + id, Detail: map[string]any{"cluster": id}}
 	return c.ofRelays("confirm", entry, invalid, outboxstore.ErrConfirmed, func(ctx context.Context, tx *sql.Tx, _ inbox.By, detail map[string]any) (sql.Result, error) {
 		before, err := destination.Read(ctx, tx, c.config.Schema)
 		if err != nil {
@@ -129,7 +123,7 @@ func (c *Client) ConfirmCluster(id string) Change[struct{}] {
 type relayStatement func(ctx context.Context, tx *sql.Tx, by inbox.By, detail map[string]any) (sql.Result, error)
 
 // ofRelays makes the Change of a statement, which fails with the error unchanged if it finds no row. A preview rolls it back.
-func (c *Client) ofRelays(action string, entry outboxAudit, invalid, unchanged error, statement relayStatement) Change[struct{}] {
+func (c *Client) ofRelays(action string, entry outboxstore.Audited, invalid, unchanged error, statement relayStatement) Change[struct{}] {
 	errDryRun := errors.New("dry run")
 	return ofOne(invalid, func(ctx context.Context, by inbox.By, dryRun bool) (struct{}, error) {
 		err := checkOutboxAuthor(by, action)
@@ -144,7 +138,7 @@ func (c *Client) ofRelays(action string, entry outboxAudit, invalid, unchanged e
 				case dryRun:
 					return errDryRun
 				}
-				return c.auditOutbox(ctx, tx, action, by, []outboxAudit{{entry.Subject, detail}})
+				return outboxstore.Audit(ctx, tx, c.config.Schema, action, by, []outboxstore.Audited{{Subject: entry.Subject, Detail: detail}})
 			})
 		}
 		if err != nil && !errors.Is(err, errDryRun) {
@@ -160,24 +154,6 @@ func checkOutboxAuthor(by inbox.By, action string) error {
 		by.Reason = cmp.Or(by.Reason, action)
 	}
 	return kind.Invalid.Mark(by.Validate())
-}
-
-// outboxAudit is an audit entry to be written.
-type outboxAudit struct {
-	Subject string         `json:"subject"`
-	Detail  map[string]any `json:"detail"`
-}
-
-// auditOutbox finishes a change. It writes the audit entries and raises the control version, so that relays notice the change.
-func (c *Client) auditOutbox(ctx context.Context, tx *sql.Tx, action string, by inbox.By, entries []outboxAudit) error {
-	list, err := json.Marshal(entries)
-	if err != nil {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, c.query(outboxAuditSQL), by.Actor, "outbox."+action, by.Reason, string(list)); err != nil {
-		return outboxdb.Explain(err)
-	}
-	return outboxdb.Explain(postgres.OnlyRow(ctx, tx, outboxControlSQL, c.config.Schema, "outbox_control"))
 }
 
 func (c *Client) outbox() outboxstore.Reader { return outboxstore.NewReader(c.db, c.config.Schema) }

@@ -64,3 +64,12 @@ func inUTC(t *time.Time) *time.Time {
 	}
 	return new(t.UTC())
 }
+
+// The states of a parked event, as outbox_parked stores them.
+const (
+	StateScheduled   = "scheduled"
+	StateRetrying    = "retrying"
+	StateBlocked     = "blocked"
+	StateQuarantined = "quarantined"
+	StateDiscarded   = "discarded"
+)

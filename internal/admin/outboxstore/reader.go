@@ -1,4 +1,4 @@
-// Package outboxstore reads the outbox as an operator sees it: its events, pauses, relays and shards. Package admin changes them.
+// Package outboxstore reads the outbox as an operator sees it: its events, pauses, relays and shards. It also has the transaction of a Change.
 package outboxstore
 
 import (

@@ -11,7 +11,6 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/millrace-go/millrace/internal/reconciliation"
 	"github.com/millrace-go/millrace/internal/tools/recording"
 	"github.com/millrace-go/millrace/lab"
 	"github.com/millrace-go/millrace/migrations"
@@ -189,7 +188,7 @@ func (t *turn) judgeGap(ctx context.Context, taken []lab.Effect) error {
 	for _, f := range report.Anomalies {
 		var from, to int64
 		offsets := f.Subject[strings.LastIndex(f.Subject, "/")+1:]
-		if _, err := fmt.Sscanf(offsets, "%d-%d", &from, &to); err != nil || f.Kind != reconciliation.KindSkipped {
+		if _, err := fmt.Sscanf(offsets, "%d-%d", &from, &to); err != nil || f.Kind != "skipped" {
 			t.result.add(fmt.Sprintf("the ledger reports %s %s", f.Kind, f.Subject))
 			continue
 		}

@@ -1,4 +1,4 @@
-package admin
+package outboxstore
 
 import (
 	"cmp"
@@ -11,11 +11,10 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/admin/admintype"
-	"github.com/millrace-go/millrace/internal/admin/outboxstore"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
 
-//go:embed sql/outbox_discard.sql
+//go:embed sql/operator_discard.sql
 var outboxDiscardSQL string
 
 const (
@@ -24,18 +23,30 @@ const (
 	ownerPoll   = 100 * time.Millisecond
 )
 
+// ActionDiscard is the Action of a Change whose Rule is Discard. Only that change takes events that are not parked.
+const ActionDiscard = "discard"
+
+// Discard is the rule that gives an event up.
+func Discard(t *Target) error {
+	if t.Before.State == StateDiscarded {
+		return fmt.Errorf("%w: it is discarded already", ErrWrongState)
+	}
+	t.After.State, t.After.Blocks, t.After.DueAt = StateDiscarded, false, nil
+	return nil
+}
+
 // pendingIDs returns the events that only their relays can discard.
-func pendingIDs(targets []parkedTarget) (ids []string) {
+func pendingIDs(targets []Target) (ids []string) {
 	for _, t := range targets {
 		if t.pending {
-			ids = append(ids, t.before.EventID)
+			ids = append(ids, t.Before.EventID)
 		}
 	}
 	return ids
 }
 
 // awaitDiscards waits for the relays of the pending events, and corrects the changes that they have not made.
-func (c *Client) awaitDiscards(ctx context.Context, changes []admintype.OutboxChange, pending []string) {
+func (r Reader) awaitDiscards(ctx context.Context, changes []admintype.OutboxChange, pending []string) {
 	if len(pending) == 0 {
 		return
 	}
@@ -45,16 +56,16 @@ func (c *Client) awaitDiscards(ctx context.Context, changes []admintype.OutboxCh
 			open[id] = &changes[n]
 		}
 	}
-	why := cmp.Or(c.awaitOwners(ctx, open), errors.New("check that a relay runs, and look at the event again"))
+	why := cmp.Or(r.awaitOwners(ctx, open), errors.New("check that a relay runs, and look at the event again"))
 	for _, change := range open {
-		change.State, change.Differences, change.Err = "pending", nil, fmt.Errorf("%w: %w", outboxstore.ErrDiscardRequested, why)
+		change.State, change.Differences, change.Err = "pending", nil, fmt.Errorf("%w: %w", ErrDiscardRequested, why)
 	}
 }
 
 // awaitOwners removes each event from open when it is discarded or sent.
-func (c *Client) awaitOwners(ctx context.Context, open map[string]*admintype.OutboxChange) error {
+func (r Reader) awaitOwners(ctx context.Context, open map[string]*admintype.OutboxChange) error {
 	for began := time.Now(); ; {
-		owned, err := c.lookAtDiscards(ctx, open)
+		owned, err := r.lookAtDiscards(ctx, open)
 		if waited := time.Since(began); err != nil || len(open) == 0 || waited > ownerWait || !owned && waited > noOwnerWait {
 			return err
 		}
@@ -65,16 +76,16 @@ func (c *Client) awaitOwners(ctx context.Context, open map[string]*admintype.Out
 }
 
 // lookAtDiscards is one look of awaitOwners. It reports whether a live relay owns the shard of an open event.
-func (c *Client) lookAtDiscards(ctx context.Context, open map[string]*admintype.OutboxChange) (owned bool, err error) {
+func (r Reader) lookAtDiscards(ctx context.Context, open map[string]*admintype.OutboxChange) (owned bool, err error) {
 	ids := slices.Collect(maps.Keys(open))
-	discarded, err := c.outbox().Parked(ctx, c.db, ids, admintype.ParkedFilter{State: parkedDiscarded, Limit: admintype.MaxParked})
+	discarded, err := r.Parked(ctx, r.db, ids, admintype.ParkedFilter{State: StateDiscarded, Limit: admintype.MaxParked})
 	if err != nil {
 		return false, err
 	}
 	for _, p := range discarded {
 		delete(open, p.EventID)
 	}
-	events, err := c.outbox().Events(ctx, c.db, ids, false)
+	events, err := r.Events(ctx, r.db, ids, false)
 	for id, e := range events {
 		switch change := open[id]; {
 		case change == nil:
@@ -88,4 +99,4 @@ func (c *Client) lookAtDiscards(ctx context.Context, open map[string]*admintype.
 	return owned, err
 }
 
-var errDiscardTooLate = fmt.Errorf("%w: it is sent: the discard came too late", outboxstore.ErrNotParked)
+var errDiscardTooLate = fmt.Errorf("%w: it is sent: the discard came too late", ErrNotParked)
