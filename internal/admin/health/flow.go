@@ -54,13 +54,13 @@ type Flow struct {
 	Series                timers.SeriesTotals
 	Calls                 []calls.Total
 	Stuck                 []stuck.Event
-	Now                   time.Time // by the database's clock
-	Alone                 bool      // PostgreSQL is the broker
+	Unconsumed            []poison.Topic // they have events and no consumer
+	Now                   time.Time      // by the database's clock
+	Alone                 bool           // PostgreSQL is the broker
 
 	waits      []progress.Wait
 	troubled   []progress.Wait  // those that need a person
 	skips      []roster.Skipped // of types that have a route now
-	unconsumed []poison.Topic
 	upkeep     retention.Pace
 	cursors    []progress.Consumer
 	sending    pace

@@ -48,27 +48,24 @@ func (f *Flow) skippedEvents() []Concern {
 // readUnconsumed finds nothing on Kafka, where other services may read a topic.
 func (s *Source) readUnconsumed(ctx context.Context, f *Flow) (err error) {
 	if f.Alone {
-		f.unconsumed, err = poison.UnconsumedTopics(ctx, s.db, s.schema)
+		f.Unconsumed, err = poison.UnconsumedTopics(ctx, s.db, s.schema)
 	}
 	return err
 }
 
-// Unconsumed returns the topics that have events and no consumer.
-func (f Flow) Unconsumed() []poison.Topic { return f.unconsumed }
-
 func (f *Flow) unconsumedTopics() []Concern {
-	if len(f.unconsumed) == 0 {
+	if len(f.Unconsumed) == 0 {
 		return nil
 	}
-	c := Concern{Tone: "warn", Title: prose.Count(len(f.unconsumed), "topic") + " without a consumer", Link: link("consumers"),
+	c := Concern{Tone: "warn", Title: prose.Count(len(f.Unconsumed), "topic") + " without a consumer", Link: link("consumers"),
 		Outlook: "When a consumer reads them, or you have forgotten the topic and retention has deleted its events."}
 	var topics []string
-	for _, topic := range f.unconsumed {
+	for _, topic := range f.Unconsumed {
 		topics, c.lines = append(topics, topic.String()), append(c.lines, Line{"Topic has no consumer: " + topic.Topic, "lag"})
 	}
-	c.Detail = "Nobody consumes " + some(topics, ", ") + ". " + poison.Advice(f.unconsumed) + "."
+	c.Detail = "Nobody consumes " + some(topics, ", ") + ". " + poison.Advice(f.Unconsumed) + "."
 	c.report = c.Detail
-	if remedy := poison.Remedy(f.unconsumed); remedy != "" { // the console cuts a long detail
+	if remedy := poison.Remedy(f.Unconsumed); remedy != "" { // the console cuts a long detail
 		c.Detail = "Nobody consumes " + some(topics, ", ") + ". Poison messages are failed events."
 		c.Outlook = "Not by itself. " + remedy + "."
 	}

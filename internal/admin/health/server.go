@@ -118,12 +118,7 @@ func (e *examination) machineClock(ctx context.Context) Result {
 	var there time.Time
 	e.row(ctx, "select clock_timestamp()")(&there)
 	// The server read its clock during the round trip, so only a time outside the round trip counts as skew.
-	ended := time.Now()
-	skew := max(there.Sub(ended), 0)
-	if there.Before(began) {
-		skew = there.Sub(began)
-	}
-	roundTrip := ended.Sub(began).Round(100 * time.Microsecond)
+	skew, roundTrip := max(time.Until(there), min(there.Sub(began), 0)), time.Since(began).Round(100*time.Microsecond)
 	if skew.Abs() > maxSkew {
 		harm := "records get this machine's time, and Kafka 4 refuses them if that is over an hour ahead"
 		if e.Alone {
