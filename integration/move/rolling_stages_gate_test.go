@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// The stages of docs/guides/second-stage.md.
+// The stages of docs/guides/transactional-mode.md.
 var (
 	unchanged       = release{noTransaction: true}
 	unchangedParks  = release{noTransaction: true, parks: true}
