@@ -141,7 +141,7 @@ func TestEachGuaranteeHasATestWithTheSetUpOfTheReadme(t *testing.T) {
 			names = append(names, test[1])
 		}
 	}
-	rows := regexp.MustCompile(`(?m)^\| \*\*.*`).FindAllString(read(t, "guarantees.md")["docs/reference/guarantees.md"], -1)
+	rows := regexp.MustCompile(`(?m)^\| \*\*.*`).FindAllString(read(t, "guarantees.md")["integration/guarantees.md"], -1)
 	require.NotEmpty(t, rows)
 	for _, row := range rows {
 		named := slices.ContainsFunc(names, func(name string) bool { return strings.Contains(row, "`"+name+"`") })
@@ -149,10 +149,24 @@ func TestEachGuaranteeHasATestWithTheSetUpOfTheReadme(t *testing.T) {
 	}
 }
 
+func TestEachGuaranteeHasARowOfTests(t *testing.T) {
+	pages, name := read(t, "guarantees.md"), regexp.MustCompile(`(?m)^[-|] \*\*(.+?)\*\*`)
+	address := regexp.MustCompile(`\[|\]\(.*?\)`)
+	names := func(page string) (all []string) {
+		for _, found := range name.FindAllStringSubmatch(page, -1) {
+			all = append(all, address.ReplaceAllString(found[1], ""))
+		}
+		return all
+	}
+	tested, _, _ := strings.Cut(pages["integration/guarantees.md"], "\n## On PostgreSQL alone")
+	require.NotEmpty(t, names(tested))
+	assert.Equal(t, names(pages["docs/reference/guarantees.md"]), names(tested))
+}
+
 func TestTheGateSkipsOnlyLongTestsThatNoGuaranteeNames(t *testing.T) {
 	list, err := fs.ReadFile(repository, ".ci/long-tests")
 	require.NoError(t, err)
-	guarantees, sources := read(t, "guarantees.md")["docs/reference/guarantees.md"], read(t, "_test.go")
+	guarantees, sources := read(t, "guarantees.md")["integration/guarantees.md"], read(t, "_test.go")
 	lines := regexp.MustCompile(`(?m)^([^#\s]+) (\S+)`).FindAllStringSubmatch(string(list), -1)
 	require.NotEmpty(t, lines)
 	for _, line := range lines {

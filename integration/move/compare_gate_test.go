@@ -40,14 +40,14 @@ var onKafka = []difference{
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
 	{"Metadata", "the metadata of a published message", only(downstream), "label order_id", "causation_id " + added},
 	{"Metadata", "the metadata of a returned message", only(downstream), "decorated label order_id", "decorated " + added},
-	{"Copies", "a record that was sent twice", inService, "twice, twice", "twice"},
+	{"Duplicates", "a record that was sent twice", inService, "twice, twice", "twice"},
 	{"Shutdown", "its context at a shutdown", only(handler), "is cancelled", "continues"},
 	{"Shutdown", "an event that runs at a shutdown", inService, "error, nil", "nil"},
 }
 
 // onPostgres adds what the downstream consumer sees, because it has left watermill-kafka too.
 var onPostgres = slices.Concat(onKafka, []difference{
-	{"Copies", "a record that was sent twice", only(downstream), "twice, twice", "twice"},
+	{"Duplicates", "a record that was sent twice", only(downstream), "twice, twice", "twice"},
 })
 
 // withTheTransaction lists all that the probes may see differently in the second stage.
@@ -70,7 +70,7 @@ var withTheTransaction = []difference{
 	{"Redelivery", "metadata that a failed attempt has set", inside, `"", "1", "2"`, `"", "", ""`},
 	{"Redelivery", "the rows that three attempts have written", only(database), "3", "1"},
 	{"Redelivery", "the events that three attempts have published", only(downstream), "announced, announced, announced", "announced"},
-	{"Copies", "a record that was sent twice", inside, "twice, twice", "twice"},
+	{"Duplicates", "a record that was sent twice", inside, "twice, twice", "twice"},
 
 	{"Deadline", "the deadline", inside, "none", "30s"},
 
@@ -155,7 +155,7 @@ func TestTheReferenceHasARowForEachDifference(t *testing.T) {
 		text, _, _ = strings.Cut(text, "\n## ")
 		return text
 	}
-	always := section("What changes in both stages")
+	always := section("What changes in both modes")
 	all := always + section("What the transaction changes") + section("The strict publishers")
 	for rows, differences := range map[string][]difference{always: onPostgres, all: withTheTransaction} {
 		for _, d := range differences {

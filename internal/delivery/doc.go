@@ -32,7 +32,7 @@
 //
 // # Terms
 //
-// DESIGN.md defines the terms, in its glossary and its part on the consumer.
+// docs/reference/glossary.md defines the terms, and DESIGN.md adds those of the consumer.
 //
 // Three fields of a Delivery's inbox.Event appear everywhere:
 //

@@ -8,7 +8,7 @@
 //
 // # Terms
 //
-// The glossary of DESIGN.md has the public terms, such as parked, blocked, round and slice. The code of this package adds these:
+// docs/reference/glossary.md has the public terms, such as parked, blocked, round and slice. The code of this package adds these:
 //
 //	effect     The work that a caller does in the inbox's transaction. Usually that is a handler with its middleware.
 //	budget     The time that an effect may take: Limits.HandlerTimeout, or less if the caller's context ends sooner.

@@ -12,7 +12,7 @@ import (
 )
 
 // guaranteesPage names the tests that check each guarantee.
-const guaranteesPage = "docs/reference/guarantees.md"
+const guaranteesPage = "integration/guarantees.md"
 
 var (
 	testName = regexp.MustCompile(`\bTest[A-Z]\w*`)

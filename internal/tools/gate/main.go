@@ -6,7 +6,7 @@
 // If it passes, it is flaky: both outputs go to the file, and the exit status stays 0. Some failures count at once, because a second run
 // says nothing about them:
 //
-//   - any failure of a test that docs/reference/guarantees.md names;
+//   - any failure of a test that integration/guarantees.md names;
 //   - an event that was lost, doubled or reordered (testkit.Promise);
 //   - a crash, a data race or a leaked goroutine;
 //   - code that does not compile, or a run without tests.
