@@ -13,7 +13,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -78,10 +77,8 @@ func eventRoutedElsewhere(err error, eventID string) *roster.Unrouted {
 func (s *Settler) parkForOtherProcess(d *Delivery, left Result) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
-	if s.keepsOrderWhenLeft(d, left) {
-		ctx = columns.InOrder(ctx) // the event has no key, and blocks the topic's placeholder key instead (park_keyless.go)
-	}
 	e := d.toStore(nil)
+	e.InOrder = s.keepsOrderWhenLeft(d, left)
 	outcome, err := s.store.Leave(ctx, e, left.Type)
 	if err != nil {
 		return fmt.Errorf("middleware: park: %w", err)

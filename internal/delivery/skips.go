@@ -17,7 +17,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -64,7 +63,6 @@ func (s *skips) declare(consumer string, process *roster.Process) {
 // could not declare its routes in the database records nothing. ownSteps name the calls that middleware has made in this attempt. They do
 // not count as a handler's attempt.
 func (s *skips) record(ctx context.Context, tx *sql.Tx, ownSteps []string, events ...roster.Unrouted) error {
-	events = s.withoutPresumed(ctx, events) // rows that were inserted as skips need no UPDATE
 	if len(events) == 0 {
 		return nil
 	}
@@ -131,24 +129,13 @@ func (s *skips) insertSkips(ctx context.Context, events []roster.Arrival) []stri
 	return written
 }
 
-// presume returns the context for the deliveries' transaction. That context tells the inbox which rows to insert as skips. s may be nil.
-func (s *skips) presume(ctx context.Context, deliveries ...*Delivery) context.Context {
+// presume returns nil unless the inbox may insert the event's row as a skip at once. s may be nil.
+func (s *skips) presume(d *Delivery) *roster.Presumed {
 	if s == nil {
-		return ctx
+		return nil
 	}
-	var events []roster.Unrouted
-	for _, d := range deliveries {
-		if eventType, ok := s.insertableType(d); ok && s.hasSkipped(eventType) {
-			events = append(events, roster.Unrouted{EventID: d.event.ID, Type: eventType})
-		}
+	if eventType, ok := s.insertableType(d); ok && s.hasSkipped(eventType) {
+		return s.process.Presume(s.consumer, d.event.ID, eventType)
 	}
-	return s.process.Presume(ctx, s.consumer, events...)
-}
-
-// withoutPresumed removes the events whose rows were inserted as skips of the right type. Those need no UPDATE.
-func (s *skips) withoutPresumed(ctx context.Context, events []roster.Unrouted) []roster.Unrouted {
-	return slices.DeleteFunc(events, func(e roster.Unrouted) bool {
-		p := roster.PresumedIn(ctx, s.consumer, e.EventID)
-		return p.Inserted() && p.Type == e.Type
-	})
+	return nil
 }

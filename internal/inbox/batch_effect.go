@@ -55,7 +55,7 @@ func (t *effectSeries) apply(taken []*member, startLimit time.Duration) error {
 		}
 	}
 	for _, m := range taken {
-		revoked := m.terms.Check() // the consumer may have been paused or stopped while earlier effects ran
+		revoked := m.event.Terms.Check() // the consumer may have been paused or stopped while earlier effects ran
 		switch {
 		case revoked != nil:
 			m.err = revoked

@@ -273,7 +273,7 @@ func TestWhatIsQueuedIsCommittedDuringAShutdown(t *testing.T) {
 			close(acked)
 			var ended []<-chan result
 			for _, e := range some(size) {
-				ctx := admission.With(ctx, e.Consumer, e.ID, admission.Terms{Acked: acked})
+				e.Terms = admission.Terms{Acked: acked}
 				ended = append(ended, r.once(ctx, e, func(ctx context.Context, _ *sql.Tx) error {
 					if e.ID == some(size)[size-1].ID {
 						defer shutDown()

@@ -16,7 +16,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -49,8 +48,6 @@ func (t *inboxRows) take(members []*member) (taken []*member, err error) {
 	// All effects share one lock limit, so the shortest applies.
 	effectLockMS := batchTime.Milliseconds()
 	for i, m := range members {
-		// The consumer notes in the context if it probably has no route for the event. The row is then inserted as a skip.
-		m.event.presumedSkip = roster.PresumedIn(m.ctx, m.event.Consumer, m.event.ID)
 		events[i], ids[i] = &m.event, m.event.ID
 		effectLockMS = min(effectLockMS, t.limits.effectLockMS(m.budget))
 	}
@@ -96,7 +93,7 @@ func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limi
 	}
 	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
 	results := []any{&rows.count, &rows.xid, &rows.deadlockMS, ignoredSettings}
-	if slices.ContainsFunc(events, func(e *Event) bool { return e.presumedSkip != nil }) {
+	if slices.ContainsFunc(events, func(e *Event) bool { return e.PresumedSkip != nil }) {
 		err = s.insertWithSkips(ctx, tx, events, args, results)
 	} else {
 		err = tx.QueryRowContext(ctx, s.SQL(markBatchSQL), args...).Scan(results...)
@@ -108,12 +105,12 @@ func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limi
 // which the consumer probably has no route, and the statement inserts its row as a skip.
 //
 // The statement inserts an ordinary row instead if a live process has a route for the type, or if the event has the record of a
-// call. So insertWithSkips notes in each presumedSkip which kind of row the event has got.
+// call. So insertWithSkips notes in each PresumedSkip which kind of row the event has got.
 func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event, args, results []any) error {
 	types := make(pq.StringArray, len(events))
 	for i, e := range events {
-		if e.presumedSkip != nil {
-			types[i] = e.presumedSkip.Type
+		if e.PresumedSkip != nil {
+			types[i] = e.PresumedSkip.Type
 		}
 	}
 	var skipped pq.StringArray
@@ -122,9 +119,9 @@ func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event
 	err := tx.QueryRowContext(ctx, s.SQL(markSkipsSQL), args...).Scan(results...)
 	slices.Sort(skipped)
 	for _, e := range events {
-		if e.presumedSkip != nil {
+		if e.PresumedSkip != nil {
 			_, found := slices.BinarySearch(skipped, e.ID)
-			e.presumedSkip.Note(found)
+			e.PresumedSkip.Note(found)
 		}
 	}
 	return err

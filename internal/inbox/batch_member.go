@@ -9,7 +9,6 @@ import (
 	"database/sql"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/failure"
 )
 
@@ -17,9 +16,8 @@ import (
 type member struct {
 	ctx    context.Context //nolint:containedctx // the context of that call
 	event  Event
-	terms  admission.Terms // the conditions under which the consumer has admitted the event
-	since  time.Time       // when the call began
-	budget time.Duration   // how long the effect may take
+	since  time.Time     // when the call began
+	budget time.Duration // how long the effect may take
 
 	requests chan runRequest // from the transaction to the member's goroutine
 	finished chan struct{}   // closed when the result below is final
@@ -61,7 +59,7 @@ type runRequest struct {
 
 func newMember(ctx context.Context, e Event, limits Limits) *member {
 	return &member{
-		ctx: ctx, event: e, terms: admission.Of(ctx, e.Consumer, e.ID), since: time.Now(), budget: limits.budgetLeft(ctx),
+		ctx: ctx, event: e, since: time.Now(), budget: limits.budgetLeft(ctx),
 		requests: make(chan runRequest), finished: make(chan struct{}),
 	}
 }

@@ -105,7 +105,7 @@ func (t *sharedTx) runSteps(members []*member) error {
 	detach := t.cancelWithMembers(members)
 	defer detach()
 	// Leave out the check for a pause or a stop here, because apply makes it for each member.
-	terms := admission.Terms{BeginTimeout: members[0].terms.BeginTimeout}
+	terms := admission.Terms{BeginTimeout: members[0].event.Terms.BeginTimeout}
 	if err := t.begin(&members[0].event, terms); err != nil {
 		return err
 	}

@@ -181,7 +181,7 @@ func (t *effectTx) newRun(ctx context.Context, e *Event, budget time.Duration) *
 	run.scope.Rows = &run.queuedRows
 	run.scope.Handler.Consumer, run.scope.Handler.Schema = e.Consumer, t.store.schema
 	withTx := run.scope.Begin(ctx, access)
-	watched, endWatch := run.ack.begin(withTx, admission.Of(ctx, e.Consumer, e.ID).Acked)
+	watched, endWatch := run.ack.begin(withTx, e.Terms.Acked)
 	limited, cancel := context.WithTimeout(watched, run.allowed)
 	run.ctx, run.done = limited, func() {
 		cancel()

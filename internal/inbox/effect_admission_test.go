@@ -18,18 +18,20 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-func admitted(ctx context.Context, id string, terms admission.Terms) context.Context {
-	return admission.With(ctx, "projection", id, terms)
+func admitted(id string, terms admission.Terms) inbox.Event {
+	e := paid(id)
+	e.Terms = terms
+	return e
 }
 
 func TestARevokedEventTakesNoEffectAndLeavesNoRow(t *testing.T) {
 	t.Parallel()
 	r, reason := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 2}), errors.New("the partition is lost")
-	ctx := admitted(t.Context(), "revoked", admission.Terms{Revoked: func() error { return reason }})
-	_, err := r.store.Once(ctx, paid("revoked"), inbox.Limits{}, nothing)
+	ctx, e := t.Context(), admitted("revoked", admission.Terms{Revoked: func() error { return reason }})
+	_, err := r.store.Once(ctx, e, inbox.Limits{}, nothing)
 	require.ErrorIs(t, err, reason)
 
-	revoked, other := r.once(ctx, paid("revoked"), nil), r.once(ctx, paid("other"), nil)
+	revoked, other := r.once(ctx, e, nil), r.once(ctx, paid("other"), nil)
 	require.ErrorIs(t, r.await(revoked).err, reason)
 	require.NoError(t, r.await(other).err)
 	require.Equal(testkit.Promise(t), []int{1, 1}, []int{r.effects(), r.rows()})
@@ -41,11 +43,11 @@ func TestBeginTimeoutEndsTheWaitForAConnection(t *testing.T) {
 	r.pool.SetMaxOpenConns(1)
 	testkit.Begin(t, r.pool)
 	terms := admission.Terms{BeginTimeout: time.Millisecond}
-	ctx, cancel := context.WithTimeout(admitted(admitted(t.Context(), "a", terms), "b", terms), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	_, err := r.store.Once(ctx, paid("a"), inbox.Limits{}, nothing)
+	_, err := r.store.Once(ctx, admitted("a", terms), inbox.Limits{}, nothing)
 	require.ErrorIs(t, err, inbox.ErrInfrastructure)
-	for _, member := range []<-chan result{r.once(ctx, paid("a"), nil), r.once(ctx, paid("b"), nil)} {
+	for _, member := range []<-chan result{r.once(ctx, admitted("a", terms), nil), r.once(ctx, admitted("b", terms), nil)} {
 		require.ErrorIs(t, r.await(member).err, inbox.ErrInfrastructure)
 	}
 	require.NoError(t, ctx.Err())
@@ -55,10 +57,10 @@ func TestAnEventWithoutAHandlerWaitsForNoSlot(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
 	db.SetMaxOpenConns(2) // one slot
-	ctx, cancel := context.WithTimeout(admitted(t.Context(), "skipped", admission.Terms{NoHandler: true}), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	_, err := store.Once(t.Context(), paid("slow"), inbox.Limits{HandlerTimeout: time.Hour}, func(context.Context, *sql.Tx) error {
-		_, err := store.Once(ctx, paid("skipped"), inbox.Limits{}, nothing)
+		_, err := store.Once(ctx, admitted("skipped", admission.Terms{NoHandler: true}), inbox.Limits{}, nothing)
 		return err
 	})
 	require.NoError(t, err)

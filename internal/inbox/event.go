@@ -12,6 +12,7 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/base/naming"
+	"github.com/millrace-go/millrace/internal/consumer/admission"
 	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -45,10 +46,17 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
+	// Only the consumer's core sets the next fields, each for a single call of the Store.
+
+	// Terms are the conditions under which Once may begin the transaction and run the effect.
+	Terms admission.Terms
+	// PresumedSkip is set if the consumer probably has no route for the event. Its row may then be inserted as a skip at once.
+	PresumedSkip *roster.Presumed
+	// InOrder says that the topic is handled one event at a time. If the event has no key and is parked, it blocks columns.NoKey.
+	InOrder bool
+
 	// The Store sets the remaining fields on its own copy of the event.
 
-	// presumedSkip is set if the consumer probably has no route for the event. Its row may then be inserted as a skip at once.
-	presumedSkip *roster.Presumed
 	// slotUse says whether the transaction counts as a retry or as a batch. Each of these may use only a share of the pool's
 	// connections. A replayed event always counts as a retry.
 	slotUse slots.Use

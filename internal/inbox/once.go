@@ -20,7 +20,6 @@ import (
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
 	cols "github.com/millrace-go/millrace/internal/consumer/columns"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -42,8 +41,6 @@ func (s *Store) Once(ctx context.Context, e Event, limits Limits, effect func(ct
 	if err != nil {
 		return 0, err
 	}
-	// The consumer notes in ctx if it probably has no route for the event. The row is then inserted as a skip.
-	e.presumedSkip = roster.PresumedIn(ctx, e.Consumer, e.ID)
 	budget := limits.budgetLeft(ctx) // the time that the effect may take: HandlerTimeout, or less if ctx ends sooner
 	for repeats := 0; ; repeats++ {
 		outcome, err := s.attempt(ctx, e, limits, effect)
@@ -75,8 +72,7 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 		t.stored.worker = markOf(ctx, e) // the Subscriber's worker that has delivered the event, and may get the key's next one
 	}
 	t.prepareOpening(budget)
-	terms := admission.Of(ctx, e.Consumer, e.ID) // they let begin notice that the consumer was paused or stopped meanwhile
-	if err := t.begin(&e, terms); err != nil {
+	if err := t.begin(&e, e.Terms); err != nil {
 		return 0, err
 	}
 	taken, err := t.take(budget)
@@ -139,6 +135,7 @@ func (s *Store) chooseID(ctx context.Context, e Event) (Event, error) {
 	}
 	if known {
 		e.ID, e.Returned = e.Returned.RecordID, Returned{}
+		e.Terms = admission.Terms{} // they were set for the original event
 	}
 	return e, nil
 }

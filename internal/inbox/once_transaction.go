@@ -37,7 +37,7 @@ type soleTx struct {
 // It does nothing with NoPrepare. It also does nothing for a new event that probably has no route, because soleTx.insert uses
 // another statement for that event.
 func (t *soleTx) prepareOpening(budget time.Duration) {
-	insertsSkip := t.event.presumedSkip != nil && !t.event.Replayed
+	insertsSkip := t.event.PresumedSkip != nil && !t.event.Replayed
 	if t.store.noPrepare || insertsSkip {
 		return
 	}
@@ -86,7 +86,7 @@ func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
 	var n int64
 	s, o := t.store, t.opening
 	switch {
-	case t.event.presumedSkip != nil: // only the statement for batches can insert a row as a skip
+	case t.event.PresumedSkip != nil: // only the statement for batches can insert a row as a skip
 		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
 		return rows.count == 1, err
 	case o == nil: // Config.NoPrepare

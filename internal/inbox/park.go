@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"time"
 
-	cols "github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -49,7 +48,7 @@ func (s *Store) park(ctx context.Context, tx *sql.Tx, e Event, d Death, delay ti
 		return 0, err
 	}
 	key := recordKey{e.Consumer, e.Delivery.Topic, e.KeyHash()}
-	if cols.IsInOrder(ctx) {
+	if e.InOrder {
 		key.hash = e.WaitHash()
 	}
 	if policy == Skip {
@@ -147,7 +146,7 @@ func (s *Store) ParkAgainWithPolicy(ctx context.Context, e Event, d Death, delay
 		blocksOthers := key.hash != nil
 		keepsFailing := rounds >= refilledRounds && d.Class != ClassRetryAfter
 		losesOrder = keyless && refilled && blocksOthers && keepsFailing
-		needsNoOrder := keyless && !refilled && !cols.IsInOrder(ctx)
+		needsNoOrder := keyless && !refilled && !e.InOrder
 		mustNotBlock := policy == Skip || needsNoOrder || losesOrder
 		if err == nil && blocksOthers && mustNotBlock {
 			err = s.leaveKey(ctx, tx, e, key)

@@ -2,10 +2,7 @@
 // no deadline of its context ends that wait.
 package admission
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // Terms apply to one attempt. The zero value sets none.
 type Terms struct {
@@ -17,20 +14,6 @@ type Terms struct {
 	NoHandler bool
 	// Acked is closed once the subscriber has an ack for the event, which then does not come again. It may be nil.
 	Acked <-chan struct{}
-}
-
-// key names the event, because a handler can pass its context to the inbox for another event.
-type key struct{ consumer, eventID string }
-
-// With returns the context for an attempt of the event.
-func With(ctx context.Context, consumer, eventID string, t Terms) context.Context {
-	return context.WithValue(ctx, key{consumer, eventID}, t)
-}
-
-// Of returns the terms of the event.
-func Of(ctx context.Context, consumer, eventID string) Terms {
-	t, _ := ctx.Value(key{consumer, eventID}).(Terms)
-	return t
 }
 
 // Check returns the result of Revoked.

@@ -2,7 +2,6 @@
 package columns
 
 import (
-	"context"
 	"crypto/sha256"
 	"time"
 
@@ -12,16 +11,8 @@ import (
 )
 
 // NoKey stands for the key of the events that have none, while they are kept in order. Only its hash is stored. A refill blocks it, and
-// so does an event that is parked under InOrder.
+// so does an event that is parked under inbox.Event.InOrder.
 const NoKey = "\x00no key"
-
-type inOrderKey struct{}
-
-// InOrder marks the context of a delivery whose topic is handled one event at a time. If its event has no key and is parked, it blocks NoKey.
-func InOrder(ctx context.Context) context.Context { return context.WithValue(ctx, inOrderKey{}, true) }
-
-// IsInOrder reports whether InOrder has marked ctx.
-func IsInOrder(ctx context.Context) bool { return ctx.Value(inOrderKey{}) != nil }
 
 // WaitKey returns the key that must be free before an event with this record key can run.
 func WaitKey(key []byte) []byte {

@@ -20,24 +20,9 @@ type Presumed struct {
 	inserted          atomic.Bool
 }
 
-type presumedKey struct{ consumer string }
-
-// Presume returns the context for the transaction of these events. InsertsSkip must allow their types.
-func (p *Process) Presume(ctx context.Context, consumer string, events ...Unrouted) context.Context {
-	if len(events) == 0 {
-		return ctx
-	}
-	byID := make(map[string]*Presumed, len(events))
-	for _, e := range events {
-		byID[e.EventID] = &Presumed{Type: e.Type, process: p, consumer: consumer, eventID: e.EventID}
-	}
-	return context.WithValue(ctx, presumedKey{consumer}, byID)
-}
-
-// PresumedIn returns nil for an event that was not passed to Presume.
-func PresumedIn(ctx context.Context, consumer, eventID string) *Presumed {
-	byID, _ := ctx.Value(presumedKey{consumer}).(map[string]*Presumed)
-	return byID[eventID]
+// Presume returns the value for one attempt of an event. InsertsSkip must allow its type.
+func (p *Process) Presume(consumer, eventID, eventType string) *Presumed {
+	return &Presumed{Type: eventType, process: p, consumer: consumer, eventID: eventID}
 }
 
 // Note takes the result of the inbox's insert.
@@ -45,6 +30,9 @@ func (e *Presumed) Note(insertedAsSkip bool) { e.inserted.Store(insertedAsSkip) 
 
 // Inserted reports whether the running transaction has inserted the row as a skip. e may be nil.
 func (e *Presumed) Inserted() bool { return e != nil && e.inserted.Load() }
+
+// InsertedAs reports whether that skip has the given type. e may be nil.
+func (e *Presumed) InsertedAs(eventType string) bool { return e.Inserted() && e.Type == eventType }
 
 // Retract undoes the skip, so the row says that the event has taken effect.
 func (e *Presumed) Retract(ctx context.Context, tx *sql.Tx) error {

@@ -76,9 +76,8 @@ func (t inboxTable) statement(template string) string { return postgres.Statemen
 // done. Any other result rolls it back.
 func (t inboxTable) once(ctx context.Context, e inbox.Event, work func(context.Context, *sql.Tx) error) (inbox.Outcome, error) {
 	// No handler runs, so the transaction needs none of the connections that are kept for handlers, and has a short time to begin.
-	terms := admission.Terms{BeginTimeout: postgres.SettleTimeout, NoHandler: true}
-	ctx = admission.With(postgres.Bookkeeping(ctx), e.Consumer, e.ID, terms)
-	return t.store.Once(ctx, e, inbox.Limits{}, work)
+	e.Terms = admission.Terms{BeginTimeout: postgres.SettleTimeout, NoHandler: true}
+	return t.store.Once(postgres.Bookkeeping(ctx), e, inbox.Limits{}, work)
 }
 
 // NewSubscription returns the Subscription for the messages of a topic, which config.Broker and the inbox deliver.
