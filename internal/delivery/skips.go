@@ -26,6 +26,7 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/delivery/gather"
 	"github.com/millrace-go/millrace/internal/delivery/route"
+	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -95,7 +96,7 @@ func routeRemoved(eventType string) error {
 
 // wasAttempted reports whether a handler had the event before this delivery.
 func (d *Delivery) wasAttempted() bool {
-	return d.event.Returned.Own || d.event.Replayed && roster.Attempted(d.ctx) // this consumer's dead letter, or a row with attempts
+	return d.event.Returned.Own || d.event.Replayed && inbox.ClaimOf(d.ctx).Attempted // this consumer's dead letter, or a row with attempts
 }
 
 // insertableType returns the event's type, and whether the event has no route and its inbox row can be inserted as a skip.

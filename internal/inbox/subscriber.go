@@ -120,7 +120,7 @@ type Replayed struct {
 
 // ReplayedFromContext returns the mark of a message that a Subscriber emitted. Only a Subscriber can set the mark.
 func ReplayedFromContext(ctx context.Context) (Replayed, bool) {
-	if mark, ok := ctx.Value(replayedKey{}).(*replayMark); ok {
+	if mark := ClaimOf(ctx).mark; mark != nil {
 		return mark.Replayed, true
 	}
 	return Replayed{}, false

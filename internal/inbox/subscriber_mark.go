@@ -8,10 +8,7 @@ import (
 	"time"
 )
 
-// replayedKey is the context key of a message's replayMark, which has its Replayed and the link to the worker that emitted it.
-type replayedKey struct{}
-
-// replayMark is in the context of each message that a Subscriber emits. It connects the worker that has emitted the message with
+// replayMark is in the Claim of each message that a Subscriber emits. It connects the worker that has emitted the message with
 // the event's transaction, which runs somewhere below the router.
 type replayMark struct {
 	Replayed
@@ -34,8 +31,8 @@ type replayMark struct {
 // markOf returns the mark of an event's message, or nil if ctx does not come from that message. A handler can pass its own context
 // to the inbox for another event, so the mark must name the same event and claim.
 func markOf(ctx context.Context, e Event) *replayMark {
-	m, ok := ctx.Value(replayedKey{}).(*replayMark)
-	if !ok {
+	m := ClaimOf(ctx).mark
+	if m == nil {
 		return nil
 	}
 	sameEvent := m.Consumer == e.Consumer && m.EventID == e.ID

@@ -10,8 +10,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/claim"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -73,17 +71,12 @@ func (r *claimedRow) message(s *setup) (claimed, error) {
 	mark := &replayMark{Replayed: r.Replayed, claimLength: s.config.ClaimTime}
 	mark.renewed.Store(new(time.Now())) // the age of the claim counts from here
 	mark.Consumer, mark.Again = s.config.Consumer, again
-	ctx := context.WithValue(s.life.handling, replayedKey{}, mark)
-	// The core calls this function to keep the claim while the event waits there, for example for a permit.
-	ctx = claim.WithKeeper(ctx, func(ctx context.Context) func() {
+	renew := func(ctx context.Context) (stop func()) {
 		const noBudget = 0 // no effect begins yet, so the claim needs no time in reserve
 		return s.store.keepClaim(ctx, &Event{Consumer: mark.Consumer, ID: mark.EventID, Claim: mark.Claim}, noBudget)
-	})
-	// If the event succeeds, the core can wake the events that were parked with the same error.
-	ctx = claim.WithFailure(ctx, failureOf(s, r.fingerprint))
-	if r.attempted || again { // an event that a handler has had must not become a skip, even if its route is gone
-		ctx = roster.WithAttempted(ctx)
 	}
+	ctx := WithClaim(s.life.handling, Claim{Failure: failureOf(s, r.fingerprint), Attempted: r.attempted || again, Renew: renew, mark: mark})
+
 	located := r.partition.Valid && r.offset.Valid // false on a broker without offsets
 	if located || r.recordTime.Valid {
 		key := Present(r.key, r.keyless) // nil only if the column is null

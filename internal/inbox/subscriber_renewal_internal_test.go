@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -55,10 +54,10 @@ func TestAKeeperRenewsAnOldClaimOnlyOnce(t *testing.T) {
 	t.Parallel()
 	s, db := newSubscription(t)
 	ctx := agedClaim(t, s, "old", 40).msg.Context()
-	claim.Keep(ctx)()
+	ClaimOf(ctx).Keep(ctx)()
 	require.InDelta(t, 60, minutesLeft(t, db, "old"), 5)
 	alter(t, db, "old", "due_at = now()")
-	claim.Keep(ctx)()
+	ClaimOf(ctx).Keep(ctx)()
 	require.Equal(t, []string{"old"}, dueIDs(t, db))
 }
 
@@ -69,7 +68,7 @@ func TestNoRenewalOutlivesItsKeeper(t *testing.T) {
 	ctx := agedClaim(t, s, "old", 40).msg.Context()
 	lock := testkit.Begin(t, db)
 	testkit.Exec(t, lock, "select from millrace.inbox for update")
-	stop, stopped := claim.Keep(ctx), make(chan bool, 1)
+	stop, stopped := ClaimOf(ctx).Keep(ctx), make(chan bool, 1)
 	testkit.AwaitLocks(t, db, 1)
 	go func() { stop(); stopped <- true }()
 	testkit.Never(t, func() bool { return len(stopped) > 0 }, 50*time.Millisecond, 10*time.Millisecond)

@@ -9,8 +9,6 @@ import (
 	"database/sql"
 	_ "embed"
 	"time"
-
-	"github.com/millrace-go/millrace/internal/consumer/claim"
 )
 
 //go:embed sql/wake.sql
@@ -18,9 +16,9 @@ var wakeSQL string
 
 // failureOf describes the last error of a claimed event to the consumer's core, with a function that wakes the events that have
 // failed alike. fingerprint identifies that error. It is empty if the event has not failed, or has only asked to wait.
-func failureOf(s *setup, fingerprint string) claim.Failure {
+func failureOf(s *setup, fingerprint string) Failure {
 	if fingerprint == "" {
-		return claim.Failure{}
+		return Failure{}
 	}
 	// wake makes up to n events due sooner. Each still pauses for at least shortest after its failure. An event that is due in more
 	// than longest is left alone.
@@ -31,5 +29,5 @@ func failureOf(s *setup, fingerprint string) claim.Failure {
 			return err
 		})
 	}
-	return claim.Failure{Fingerprint: fingerprint, Wake: wake}
+	return Failure{Fingerprint: fingerprint, Wake: wake}
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
-	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -55,7 +54,7 @@ func TestOnlyARefillMarksAnEventAsHandledAgain(t *testing.T) {
 		if mark.Again {
 			require.Equal(t, "own", msg.UUID)
 			require.Equal(t, refilled.Headers, map[string]string(msg.Metadata))
-			require.True(t, roster.Attempted(msg.Context()), "it must never become a skip")
+			require.True(t, inbox.ClaimOf(msg.Context()).Attempted, "it must never become a skip")
 		}
 		msg.Ack()
 	}

@@ -1,5 +1,5 @@
 // Package claim moves the end of the claim on a parked event. The inbox's subscriber shortens it after a nack, and a delivery
-// extends it during a call. A claim also lets its delivery wake other parked events.
+// extends it during a call.
 package claim
 
 import _ "embed"

@@ -104,16 +104,6 @@ func storedType(name string) string {
 // Such an event may still be skipped. Every release overwrites that column at the next failure.
 const NoHandler = "No handler has run: the process had no route for the event."
 
-type attemptedKey struct{}
-
-// WithAttempted returns the context for a claimed event that a handler has attempted. Such an event is never skipped.
-func WithAttempted(ctx context.Context) context.Context {
-	return context.WithValue(ctx, attemptedKey{}, true)
-}
-
-// Attempted reports whether the context comes from WithAttempted.
-func Attempted(ctx context.Context) bool { return ctx.Value(attemptedKey{}) != nil }
-
 // Unrouted is an event that a process has no route for, or whose format it does not know.
 type Unrouted struct {
 	EventID, Type string

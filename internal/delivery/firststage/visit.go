@@ -15,7 +15,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/claim"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/format/header"
 	"github.com/millrace-go/millrace/internal/inbox"
@@ -170,7 +169,8 @@ func (v *visit) Attempt(d *delivery.Delivery, effect *delivery.Effect) (_ delive
 	if v.skips {
 		return v.skip(effect)
 	}
-	stopRenewing := claim.Keep(d.Context()) // the handler may have no time limit, and outlast the claim of a parked event
+	// The handler may have no time limit, and outlast the claim of a parked event.
+	stopRenewing := inbox.ClaimOf(d.Context()).Keep(d.Context())
 	defer stopRenewing()
 	if !v.memo.handled { // otherwise the handler has succeeded earlier, and only the row is missing
 		if setAside, err := v.runHandler(); err != nil {
