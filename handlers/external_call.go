@@ -17,6 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/nesting"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/delivery/handlerrun"
 )
 
 // External makes a call outside the database, such as a payment or an email, from inside a handler, and records the outcome. A handler
@@ -100,7 +101,7 @@ func (x External) Do(ctx context.Context, step string, call func(ctx context.Con
 	if err != nil {
 		return nil, err
 	}
-	done, outcome, err := record.Begin(ctx, x.DB, lifetime)
+	done, outcome, err := record.Begin(ctx, x.DB, lifetime, handlerrun.From(ctx).LeaseHolder())
 	if err != nil || done {
 		return outcome, err
 	}

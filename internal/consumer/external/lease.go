@@ -71,12 +71,8 @@ func (l *Lease) Record(step string) Record {
 	return Record{Schema: l.schema, Consumer: l.event.Consumer, EventID: l.event.ID, Step: step, Aggregate: l.event.Aggregate}
 }
 
-type holderKey struct{}
-
-// Own returns the context for the user's code of the lease's delivery. With it, Record.Begin does not wait for this lease.
-func (l *Lease) Own(ctx context.Context) context.Context {
-	return context.WithValue(ctx, holderKey{}, l.holder)
-}
+// Holder names the lease's delivery for Record.Begin.
+func (l *Lease) Holder() string { return l.holder }
 
 // Answer says what follows Take.
 type Answer string

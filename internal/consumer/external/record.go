@@ -72,7 +72,7 @@ func (r Record) Key() string {
 
 // Restore writes the record of a try again that the database has lost.
 func (r Record) Restore(ctx context.Context, db postgres.Executor) error {
-	_, _, err := r.begin(ctx, db, Lifetime{}, false)
+	_, _, err := r.begin(ctx, db, Lifetime{}, "", false)
 	return err
 }
 
@@ -80,13 +80,13 @@ func (r Record) Restore(ctx context.Context, db postgres.Executor) error {
 // If the try could outlast the idempotency key of an earlier one, the error is ErrExpired, and permanent.
 //
 // If the step has begun under another delivery's lease, Begin waits for the outcome or for the end of that lease. It gives up after half
-// the time of ctx, because a call that began later could not finish.
-func (r Record) Begin(ctx context.Context, db *sql.DB, lifetime Lifetime) (done bool, outcome []byte, err error) {
+// the time of ctx, because a call that began later could not finish. holder is the Lease.Holder of the caller's own delivery, or "".
+func (r Record) Begin(ctx context.Context, db *sql.DB, lifetime Lifetime, holder string) (done bool, outcome []byte, err error) {
 	began := time.Now()
 	deadline, limited := ctx.Deadline()
 	other := watch{db: db, schema: r.Schema, consumer: r.Consumer, eventID: r.EventID}
 	for looks := 1; ; looks++ {
-		if done, outcome, err = r.begin(ctx, db, lifetime, true); !errors.Is(err, sql.ErrNoRows) {
+		if done, outcome, err = r.begin(ctx, db, lifetime, holder, true); !errors.Is(err, sql.ErrNoRows) {
 			return done, outcome, err
 		}
 		over, err := other.look(ctx)
@@ -95,18 +95,17 @@ func (r Record) Begin(ctx context.Context, db *sql.DB, lifetime Lifetime) (done 
 		case err != nil:
 			return false, nil, err
 		case over, late && other.runOut == looks: // a short time limit has no room for all graceLooks
-			return r.begin(ctx, db, lifetime, false)
+			return r.begin(ctx, db, lifetime, holder, false)
 		case late, backoff.Sleep(ctx, busyPause) != nil:
 			return false, nil, r.failed("begin", errors.New("another delivery of the event is still making this call"))
 		}
 	}
 }
 
-func (r Record) begin(ctx context.Context, db postgres.Executor, lifetime Lifetime, respectLease bool) (done bool, outcome []byte, err error) {
-	own, _ := ctx.Value(holderKey{}).(string)
+func (r Record) begin(ctx context.Context, db postgres.Executor, lifetime Lifetime, holder string, respectLease bool) (done bool, outcome []byte, err error) {
 	var answer Answer
 	outcome, err = queryOutcome(ctx, db, postgres.Statement(beginSQL, r.Schema), &answer,
-		r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate), respectLease, own, lifetime.maxUnknown())
+		r.Consumer, r.EventID, r.Step, r.Key(), postgres.Nullable(r.Aggregate), respectLease, holder, lifetime.maxUnknown())
 	if answer == Expired {
 		return false, nil, event.Permanent(fmt.Errorf("handlers: external effect %s: %w", r.Step, ErrExpired))
 	}

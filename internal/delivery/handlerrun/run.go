@@ -41,6 +41,7 @@ type Outcome struct {
 type Run struct {
 	mayRun  bool // the throttle lets a handler run
 	outcome *Outcome
+	holder  string // of the delivery's lease
 
 	mu       sync.Mutex
 	breaker  *throttle.Breaker
@@ -62,8 +63,8 @@ func (r Report) Unfinished() bool { return r.NeedsToken || r.Request != nil }
 type key struct{}
 
 // Begin returns a run and the context that carries it. mayRun says whether the throttle lets a handler run. outcome is nil before the call.
-func Begin(ctx context.Context, mayRun bool, outcome *Outcome) (context.Context, *Run) {
-	r := &Run{mayRun: mayRun, outcome: outcome}
+func Begin(ctx context.Context, mayRun bool, outcome *Outcome, leaseHolder string) (context.Context, *Run) {
+	r := &Run{mayRun: mayRun, outcome: outcome, holder: leaseHolder}
 	return context.WithValue(ctx, key{}, r), r
 }
 
@@ -71,6 +72,14 @@ func Begin(ctx context.Context, mayRun bool, outcome *Outcome) (context.Context,
 func From(ctx context.Context) *Run {
 	r, _ := ctx.Value(key{}).(*Run)
 	return r
+}
+
+// LeaseHolder names the lease of the run's delivery, for which a call inside that run must not wait.
+func (r *Run) LeaseHolder() string {
+	if r == nil {
+		return ""
+	}
+	return r.holder
 }
 
 // EnterHandler reports whether an ordinary handler may run.
