@@ -58,7 +58,7 @@ func Call[T, R any](
 		seen := msg.Copy() // the end of the transaction undoes what middleware has done to the message
 		request.Call = func(ctx context.Context, key string) ([]byte, error) {
 			seen.SetContext(ctx)
-			result, err := call(context.WithValue(ctx, messageKey{}, seen), key, value)
+			result, err := call(withMessage(ctx, seen), key, value)
 			if err != nil {
 				return nil, err
 			}

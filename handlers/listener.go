@@ -32,7 +32,7 @@ func (e Event[T]) Listen(handle func(ctx context.Context, value T) error) Listen
 			if err != nil {
 				return err
 			}
-			return handle(context.WithValue(msg.Context(), messageKey{}, msg), value)
+			return handle(withMessage(msg.Context(), msg), value)
 		}
 	}
 	return Listener(declare(e.Topic, e.Type, listener))

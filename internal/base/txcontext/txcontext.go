@@ -48,7 +48,7 @@ func With(ctx context.Context, tx Tx) context.Context { return context.WithValue
 
 // Without returns a context that carries neither a transaction nor a Scope.
 func Without(ctx context.Context) context.Context {
-	return context.WithValue(With(ctx, Tx{}), scopeKey{}, nil)
+	return mixed{With(ctx, Tx{}), ctx}
 }
 
 // WithValuesOf returns a context that has the end and the transaction of ctx, and no Scope. All other values, such as a message's
@@ -57,6 +57,7 @@ func WithValuesOf(ctx, values context.Context) context.Context {
 	return mixed{ctx, context.WithoutCancel(values)}
 }
 
+// mixed has the end and the transaction of its Context, no Scope, and all else from values.
 type mixed struct {
 	context.Context                 //nolint:containedctx // it is a context
 	values          context.Context //nolint:containedctx // the same

@@ -73,7 +73,7 @@ func borrow(ctx context.Context, db *sql.DB, start func(context.Context, *sql.Co
 }
 
 func (l *loan) begin(ctx context.Context, start func(context.Context, *sql.Conn) error) (err error) {
-	if ctx.Value(attendedKey{}) != nil {
+	if attendantOf(ctx) != nil {
 		ctx, l.cancel = context.WithTimeout(ctx, longestCall)
 	}
 	if l.conn, err = acquireFor(withoutLinger(ctx), l.db); err != nil {
@@ -114,7 +114,7 @@ func (l *loan) look(ctx context.Context) (cut bool) {
 		return false
 	}
 	l.age += Grace / looks
-	if silent, ok := ctx.Value(attendedKey{}).(func()); ok && l.age%pulse == 0 {
+	if silent := attendantOf(ctx); silent != nil && l.age%pulse == 0 {
 		go func() {
 			if forgotten(ctx, l.db, link.pid) && ctx.Err() == nil { // giveBack ends ctx
 				silent()

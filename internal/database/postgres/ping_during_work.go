@@ -24,6 +24,17 @@ const (
 
 type attendedKey struct{}
 
+// attendedBy returns a context whose connections are watched. silent is called if the server has forgotten one. With nil, none is watched.
+func attendedBy(ctx context.Context, silent func()) context.Context {
+	return context.WithValue(ctx, attendedKey{}, silent)
+}
+
+// attendantOf returns the function of attendedBy, or nil.
+func attendantOf(ctx context.Context) (silent func()) {
+	silent, _ = ctx.Value(attendedKey{}).(func())
+	return silent
+}
+
 // Attend runs work whose statements may rightly take long, and pings the pools meanwhile. If a pool is silent, or the server
 // has forgotten a connection of the work, Attend cancels the work and returns ErrSilent. It skips pools that are nil.
 func Attend[T any](ctx context.Context, work func(context.Context) (T, error), pools ...*sql.DB) (T, error) {
@@ -46,7 +57,7 @@ func Attend[T any](ctx context.Context, work func(context.Context) (T, error), p
 			}
 		})
 	}
-	result, err := work(context.WithValue(ctx, attendedKey{}, func() { cancel(ErrSilent) }))
+	result, err := work(attendedBy(ctx, func() { cancel(ErrSilent) }))
 	if err != nil && errors.Is(context.Cause(ctx), ErrSilent) {
 		err = ErrSilent
 	}
@@ -59,7 +70,7 @@ var forgottenSQL string
 // forgotten asks on another connection whether a session that seems to be at work has ended or is idle. Without an answer it
 // returns false.
 func forgotten(ctx context.Context, db *sql.DB, pid int64) (gone bool) {
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, attendedKey{}, nil), pulse)
+	ctx, cancel := context.WithTimeout(attendedBy(ctx, nil), pulse)
 	defer cancel()
 	err := OnConn(ctx, db, func(ctx context.Context, conn *sql.Conn) error {
 		own := linkOf(driverConn(conn)).pid
