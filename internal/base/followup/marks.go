@@ -13,30 +13,45 @@ type Mark struct {
 	KeepsBytes bool
 }
 
-type markKey struct{}
+// notes is what a message's context tells the outbox, across a user's decorators of the publisher.
+type notes struct {
+	mark    Mark
+	marked  bool
+	ownUUID string
+}
+
+type notesKey struct{}
+
+func notesIn(ctx context.Context) notes {
+	n, _ := ctx.Value(notesKey{}).(notes)
+	return n
+}
+
+func (n notes) into(ctx context.Context) context.Context {
+	return context.WithValue(ctx, notesKey{}, n)
+}
 
 // WithMark returns a context that carries m.
 func WithMark(ctx context.Context, m Mark) context.Context {
-	return context.WithValue(ctx, markKey{}, m)
+	n := notesIn(ctx)
+	n.mark, n.marked = m, true
+	return n.into(ctx)
 }
 
 // MarkOf returns the mark of the message with this context and event_id. The result is false if it has none.
 func MarkOf(ctx context.Context, eventID string) (Mark, bool) {
-	if m, ok := ctx.Value(markKey{}).(Mark); ok && m.EventID == eventID {
-		return m, true
+	if n := notesIn(ctx); n.marked && n.mark.EventID == eventID {
+		return n.mark, true
 	}
 	return Mark{}, false
 }
 
-type ownUUIDKey struct{}
-
 // WithOwnUUID returns the context for a returned message whose UUID was replaced by its derived id.
 func WithOwnUUID(ctx context.Context, uuid string) context.Context {
-	return context.WithValue(ctx, ownUUIDKey{}, uuid)
+	n := notesIn(ctx)
+	n.ownUUID = uuid
+	return n.into(ctx)
 }
 
 // OwnUUID returns the value of WithOwnUUID, or "".
-func OwnUUID(ctx context.Context) string {
-	uuid, _ := ctx.Value(ownUUIDKey{}).(string)
-	return uuid
-}
+func OwnUUID(ctx context.Context) string { return notesIn(ctx).ownUUID }
