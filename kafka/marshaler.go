@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -250,11 +249,6 @@ func undecoded(record *sarama.ConsumerMessage) *message.Message {
 	delete(msg.Metadata, wkafka.UUIDHeaderKey)
 	msg.Metadata[event.IDKey] = id
 	return msg
-}
-
-// withOtherHeaders adds the headers that msg has lost to its context.
-func withOtherHeaders(ctx context.Context, record *kgo.Record, msg *message.Message, d event.Delivery) context.Context {
-	return header.WithOthers(ctx, otherHeaders(record, msg.Metadata, d.Undecodable != nil))
 }
 
 // otherHeaders returns the value of header.OtherHeadersKey for a record, or "" if the metadata has lost no header.

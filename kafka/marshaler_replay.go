@@ -34,7 +34,7 @@ func (s *Subscriber) decodeAgain(raw *message.Message, d event.Delivery, noTrans
 	msg, d := decode(s.config.Unmarshaler, record, noTransaction, func(err error) {
 		s.logger.Error(unsteadyLine, err, watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 	})
-	msg.SetContext(header.WithSource(msg.Context(), sourceOf(s.config.Unmarshaler, record, d)))
+	msg.SetContext(header.WithRemainder(msg.Context(), header.Remainder{Source: sourceOf(s.config.Unmarshaler, record, d)}))
 	return msg, d.Undecodable
 }
 

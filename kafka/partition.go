@@ -35,8 +35,11 @@ func (a assignment) Decode(ctx context.Context, content any) (*message.Message, 
 				watermill.LogFields{"topic": record.Topic, "partition": record.Partition, "offset": record.Offset})
 		}
 	})
-	ctx = header.WithSource(ctx, sourceOf(a.subscription.config.Unmarshaler, record, d))
-	msg.SetContext(transport.WithDelivery(withOtherHeaders(ctx, record, msg, d), d))
+	ctx = header.WithRemainder(ctx, header.Remainder{
+		Source: sourceOf(a.subscription.config.Unmarshaler, record, d),
+		Others: otherHeaders(record, msg.Metadata, d.Undecodable != nil),
+	})
+	msg.SetContext(transport.WithDelivery(ctx, d))
 	return msg, d
 }
 

@@ -40,7 +40,7 @@ func (a arrival) toStore(ctx context.Context, noteUUID bool) *message.Message {
 	if a.metadata == nil {
 		a.metadata = message.Metadata{}
 	}
-	if others := header.Others(ctx); others != "" { // the Kafka headers that the metadata cannot hold
+	if others := header.RemainderOf(ctx).Others; others != "" { // the Kafka headers that the metadata cannot hold
 		a.metadata[header.OtherHeadersKey] = others
 	}
 	if header.HasCopiedUUID(a.metadata, a.uuid) { // the metadata was copied from another message, and still has that one's UUID

@@ -87,7 +87,7 @@ func (s *decoding) decodeAgain(raw claimed) (a answer, answered bool) {
 func (s *decoding) storeDecoded(raw claimed, d event.Delivery, msg *message.Message) error {
 	header.Unpack(msg) // restores metadata that the producer has packed into one header
 	msg.Metadata[event.UUIDKey] = msg.UUID
-	e := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata, Source: header.SourceOf(msg.Context())}
+	e := Event{Consumer: s.config.Consumer, ID: msg.Metadata[event.IDKey], Headers: msg.Metadata, Source: header.RemainderOf(msg.Context()).Source}
 	// A record without an event_id is known by its UUID or by a derived id, depending on whether the consumer has NoTransaction. That
 	// setting can change. So if the record was delivered again meanwhile, its row may have either id. otherID is the one that e lacks.
 	otherID := msg.UUID

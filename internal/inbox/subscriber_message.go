@@ -90,7 +90,7 @@ func (r *claimedRow) message(s *setup) (claimed, error) {
 		ctx = transport.WithDelivery(ctx, d)
 	}
 	uuid := header.UUID(metadata, r.EventID)
-	msg := message.NewMessageWithContext(header.WithSource(ctx, source), uuid, payload)
+	msg := message.NewMessageWithContext(header.WithRemainder(ctx, header.Remainder{Source: source}), uuid, payload)
 	msg.Metadata = metadata
 	return claimed{id: r.EventID, claim: r.Claim, msg: msg, mark: mark}, nil
 }

@@ -1,7 +1,6 @@
 package header
 
 import (
-	"context"
 	"strings"
 
 	"github.com/millrace-go/millrace/event"
@@ -38,23 +37,6 @@ const CopiedAdvice = " (the message's UUID differs from its event_id: if its met
 
 // MayBeCopied reports whether a message may have the event_id of another, as a new message with copied metadata has.
 func MayBeCopied(uuid, id string) bool { return uuid != "" && uuid != id }
-
-type othersKey struct{}
-
-// WithOthers returns a context that carries the value of OtherHeadersKey, or ctx itself if that is empty. The value is not in
-// the message's metadata, so a handler sees the same metadata as with Watermill's subscriber.
-func WithOthers(ctx context.Context, encoded string) context.Context {
-	if encoded == "" {
-		return ctx
-	}
-	return context.WithValue(ctx, othersKey{}, encoded)
-}
-
-// Others returns the value of WithOthers, or "".
-func Others(ctx context.Context) string {
-	encoded, _ := ctx.Value(othersKey{}).(string)
-	return encoded
-}
 
 // ErasedKey marks the stored metadata of an event whose content was removed by package erasure. It is never sent.
 const ErasedKey = "millrace_erased"

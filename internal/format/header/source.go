@@ -15,18 +15,38 @@ type Source struct {
 // WithheldKey says why a dead-letter record has neither its event's payload nor its metadata.
 const WithheldKey = "millrace_withheld"
 
-type sourceKey struct{}
-
-// WithSource returns the context for a message with that Source. Only the context can carry it from a subscriber through a router.
-func WithSource(ctx context.Context, source *Source) context.Context {
-	if source == nil {
-		return ctx
-	}
-	return context.WithValue(ctx, sourceKey{}, source)
+// Remainder is what a record has beyond its message. Only the context can carry it from a subscriber through a router.
+type Remainder struct {
+	// Source is nil unless a user's Unmarshaler has made the message.
+	Source *Source
+	// Others is the value of OtherHeadersKey, or "". It is not in the message's metadata, so a handler sees the same metadata as with
+	// Watermill's subscriber.
+	Others string
 }
 
-// SourceOf returns the value of WithSource, or nil.
-func SourceOf(ctx context.Context) *Source {
-	source, _ := ctx.Value(sourceKey{}).(*Source)
-	return source
+type remainderKey struct{}
+
+// WithRemainder returns the context for a record's message. Most records have no remainder, and keep ctx.
+func WithRemainder(ctx context.Context, r Remainder) context.Context {
+	var value any
+	switch {
+	case r.Others != "":
+		value = r
+	case r.Source != nil: // behind an Unmarshaler, each record has one, and a pointer alone costs no allocation
+		value = r.Source
+	default:
+		return ctx
+	}
+	return context.WithValue(ctx, remainderKey{}, value)
+}
+
+// RemainderOf returns the value of WithRemainder, or the zero value.
+func RemainderOf(ctx context.Context) Remainder {
+	switch value := ctx.Value(remainderKey{}).(type) {
+	case Remainder:
+		return value
+	case *Source:
+		return Remainder{Source: value}
+	}
+	return Remainder{}
 }
