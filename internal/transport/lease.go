@@ -1,7 +1,5 @@
 package transport
 
-import "context"
-
 // LeaseSignal is closed when a sender has lost its right to send. Another process may then send the same events and newer ones, so a further
 // try could put an old state behind a new one. With a nil LeaseSignal, that right never ends.
 //
@@ -16,17 +14,4 @@ func (l LeaseSignal) Ended() bool {
 	default:
 		return false
 	}
-}
-
-type leaseKey struct{}
-
-// WithLease returns a context for messages that may be sent only until the lease ends.
-func WithLease(ctx context.Context, lease LeaseSignal) context.Context {
-	return context.WithValue(ctx, leaseKey{}, lease)
-}
-
-// LeaseOf returns the signal of WithLease, or nil.
-func LeaseOf(ctx context.Context) LeaseSignal {
-	lease, _ := ctx.Value(leaseKey{}).(LeaseSignal)
-	return lease
 }

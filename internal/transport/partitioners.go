@@ -1,9 +1,6 @@
 package transport
 
-import (
-	"cmp"
-	"context"
-)
+import "cmp"
 
 // ExceptionKeys is the number of different keys that prove a topic's partitioner. With two partitions, a wrong rule fits that many
 // keys by chance once in 1,024 topics.
@@ -41,32 +38,3 @@ func (e *NeedsException) Error() string {
 }
 
 func (e *NeedsException) Unwrap() error { return ErrKeysMove }
-
-type partitionersKey struct{}
-
-// WithPartitioners returns a context for messages that carries their outbox's partitioners.
-func WithPartitioners(ctx context.Context, p Partitioners) context.Context {
-	return context.WithValue(ctx, partitionersKey{}, p)
-}
-
-// PartitionersOf returns the value of WithPartitioners, or the zero value.
-func PartitionersOf(ctx context.Context) Partitioners {
-	p, _ := ctx.Value(partitionersKey{}).(Partitioners)
-	return p
-}
-
-type followKey struct{}
-
-// WithFollow returns a context for messages that go to a publisher of the user's, which may be a wrapper around kafka.Publisher. Only
-// kafka.Publisher calls follow, which adds the outbox's partitioners to a context. So the relays of other brokers run no statement for it.
-func WithFollow(ctx context.Context, follow func(ctx context.Context, topic string) (context.Context, error)) context.Context {
-	return context.WithValue(ctx, followKey{}, follow)
-}
-
-// Follow returns the result of the function of WithFollow, or ctx if it has none.
-func Follow(ctx context.Context, topic string) (context.Context, error) {
-	if follow, ok := ctx.Value(followKey{}).(func(context.Context, string) (context.Context, error)); ok {
-		return follow(ctx, topic)
-	}
-	return ctx, nil
-}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/millrace-go/millrace/internal/transport"
 	"github.com/millrace-go/millrace/outbox/internal/engine"
 )
 
@@ -27,15 +28,13 @@ func (s Sending) ItemsOf(msgs []*message.Message) []*engine.Item {
 	return items
 }
 
-type sendingKey struct{}
-
 // Into returns a context for the batch.
 func (s Sending) Into(ctx context.Context) context.Context {
-	return context.WithValue(ctx, sendingKey{}, s)
+	return transport.WithRows(ctx, s)
 }
 
 // SendingOf returns the value of Into, or the zero value.
 func SendingOf(ctx context.Context) Sending {
-	s, _ := ctx.Value(sendingKey{}).(Sending)
+	s, _ := transport.RowsOf(ctx).(Sending)
 	return s
 }
