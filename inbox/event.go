@@ -1,7 +1,10 @@
 package inbox
 
 import (
+	"context"
+
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/consumer/takenuuid"
 	engine "github.com/millrace-go/millrace/internal/inbox"
 )
 
@@ -46,4 +49,11 @@ func (e Event) inner() engine.Event {
 		Consumer: e.Consumer, ID: e.ID, Delivery: e.Delivery, HasDelivery: e.HasDelivery, Payload: e.Payload, Headers: e.Headers,
 		Attempts: e.Attempts, Replayed: e.Replayed, Claim: e.Claim, Returned: e.Returned,
 	}
+}
+
+// of is inner for a call whose context may be that of the event's message, where middleware.IDFromUUID may have left its mark.
+func (e Event) of(ctx context.Context) engine.Event {
+	inner := e.inner()
+	inner.PerTopicID = takenuuid.In(ctx).PerTopicID()
+	return inner
 }

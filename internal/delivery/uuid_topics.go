@@ -3,7 +3,7 @@ package delivery
 // This file is for messages whose UUID is their id (message_uuid.go).
 //
 // A service that passes a message on keeps its UUID. So one UUID on two topics is two events. The first to arrive has the UUID as its id, and
-// the inbox refuses the second with columns.ErrOtherTopic. That one then gets an id of UUID and topic. An ordinary event pays nothing for this.
+// the inbox refuses the second with inbox.ErrOtherTopic. That one then gets an id of UUID and topic. An ordinary event pays nothing for this.
 // Only the first row leads a redelivery to the second, so retention keeps it as long as the second.
 
 import (
@@ -26,14 +26,14 @@ type uuidTopics struct {
 	schema string
 	logger watermill.LoggerAdapter
 
-	reported sync.Once // lets useTopicID log only once
+	reported sync.Once // lets chooseTopicID log only once
 }
 
-// useTopicID gives the event an id of its own, because a message of another topic has taken its UUID.
+// chooseTopicID gives the event an id of its own, because a message of another topic has taken its UUID.
 //
 // Releases up to 0.13.0 store such a message as a mismatch if its payload differs, and an operator may have replayed that dead letter. Its
 // row must still be found, or the event would take effect twice.
-func (u *uuidTopics) useTopicID(d *Delivery) error {
+func (u *uuidTopics) chooseTopicID(d *Delivery) error {
 	ctx, cancel := postgres.Settling(d.ctx)
 	defer cancel()
 	e := d.event
@@ -49,7 +49,7 @@ func (u *uuidTopics) useTopicID(d *Delivery) error {
 	u.reported.Do(func() {
 		u.logger.Info("A message of another topic has the same UUID, and both take effect", logFields(d.event, nil))
 	})
-	d.replaceTakenUUID(id)
+	d.useTopicID(id)
 	return nil
 }
 

@@ -188,7 +188,7 @@ func (t *inboxRows) recordDuplicates(members []*member) error {
 		offsets = append(offsets, someInt(e.Delivery.Offset, e.HasDelivery))
 		hash := sha256.Sum256(e.Payload)
 		hashes = append(hashes, hash[:])
-		perTopic = append(perTopic, e.isPerTopic(m.ctx))
+		perTopic = append(perTopic, e.isPerTopic())
 	}
 	rows, err := t.tx.QueryContext(t.ctx, t.store.SQL(duplicatesBatchSQL), members[0].event.Consumer,
 		pq.Array(ids), pq.Array(topics), pq.Array(partitions), pq.Array(offsets), hashes, perTopic)
@@ -203,8 +203,8 @@ func (t *inboxRows) recordDuplicates(members []*member) error {
 			return err
 		}
 		m := byID[id]
-		if m.event.isOtherThan(m.ctx, firstTopic) {
-			m.err = fmt.Errorf("inbox: %w", columns.ErrOtherTopic)
+		if m.event.isOtherThan(firstTopic) {
+			m.err = fmt.Errorf("inbox: %w", ErrOtherTopic)
 			continue
 		}
 		if differs {

@@ -1,7 +1,6 @@
 package inbox
 
 import (
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -46,6 +45,10 @@ type Event struct {
 	// Returned is set if the event arrived as a dead-letter record that was put back on the event's topic.
 	Returned Returned
 
+	// PerTopicID is set if the message's UUID serves as its id. While ID has this value, a row of another topic with that id is another
+	// event's, and the Store returns ErrOtherTopic.
+	PerTopicID string
+
 	// Only the consumer's core sets the next fields, each for a single call of the Store.
 
 	// Terms are the conditions under which Once may begin the transaction and run the effect.
@@ -88,14 +91,14 @@ func (e Event) Validate() error {
 	return errors.Join(errs...)
 }
 
-// isPerTopic reports whether the event's id is unique only within its topic. ctx is that of its delivery.
-func (e *Event) isPerTopic(ctx context.Context) bool {
-	return e.Delivery.Topic != "" && columns.IsPerTopic(ctx, e.ID)
+// isPerTopic reports whether the event's id is unique only within its topic.
+func (e *Event) isPerTopic() bool {
+	return e.Delivery.Topic != "" && e.ID == e.PerTopicID
 }
 
 // isOtherThan reports whether the row that has the event's id and this topic is another event's. duplicates_batch.sql has the same rule.
-func (e *Event) isOtherThan(ctx context.Context, topic string) bool {
-	return e.isPerTopic(ctx) && topic != "" && topic != e.Delivery.Topic
+func (e *Event) isOtherThan(topic string) bool {
+	return e.isPerTopic() && topic != "" && topic != e.Delivery.Topic
 }
 
 // isCorrection reports whether the event is an operator's correction. Such an event never shares a transaction: in a batch, the row of

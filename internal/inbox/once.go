@@ -19,7 +19,6 @@ import (
 
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/consumer/admission"
-	cols "github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -178,8 +177,8 @@ func (s *Store) recordDuplicate(ctx context.Context, tx *sql.Tx, e Event) (same 
 	if err != nil {
 		return false, infrastructure("record duplicate", err) // if retention has just deleted the row, the next delivery inserts it
 	}
-	if e.isOtherThan(ctx, topic) {
-		return false, fmt.Errorf("inbox: %w", cols.ErrOtherTopic) // the error rolls the record back
+	if e.isOtherThan(topic) {
+		return false, fmt.Errorf("inbox: %w", ErrOtherTopic) // the error rolls the record back
 	}
 	if !same {
 		s.reportOtherTopic(&e, topic)

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -128,7 +127,7 @@ func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *in
 	})
 	// Keep the class of the failure for OnRetried in the next attempt. A blocked key or a taken UUID is no failure.
 	switch {
-	case err == nil, errors.Is(err, inbox.ErrBlocked), errors.Is(err, columns.ErrOtherTopic):
+	case err == nil, errors.Is(err, inbox.ErrBlocked), errors.Is(err, inbox.ErrOtherTopic):
 		c.failure.Store("")
 	case inbox.IsInfrastructure(err):
 		c.failure.Store(inbox.ClassInfrastructure)
