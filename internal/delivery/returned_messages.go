@@ -151,8 +151,7 @@ func (f *followUps) returnedCopy(ctx context.Context, msg *message.Message, inde
 	id := msg.Metadata[event.IDKey]
 	if id == "" || header.IsHandled(id, f.cause) {
 		header.Split(msg, f.cause)
-		const returned = true
-		id = f.again.derive(ctx, route.TypeOf(msg), returned, index, f.consumer, f.cause.EventID) // works with a nil again too
+		id = f.idAt(ctx, place{numbering: []string{f.consumer, f.cause.EventID}, number: index, eventType: route.TypeOf(msg), returned: true})
 		msg.UUID = id
 		msg.Metadata[event.IDKey] = id
 		header.NoteGenerated(msg.Metadata)
