@@ -17,8 +17,8 @@ var errForUnused = errors.New("Park.For of the pipeline or the consumer does not
 // runInChain runs the step of a Dedup or DeadLetter for an identified delivery, unless that middleware does not fit the subscriber.
 // consumer and schema are the middleware's settings. schema is empty if the middleware has no database.
 func runInChain(d *delivery.Delivery, consumer, schema string, step delivery.Step) error {
-	chain := secondstage.OwnChainOf(d)
-	if chain == nil { // the subscriber is no pipeline's, so there is nothing to contradict
+	chain, ok := secondstage.OwnChainOf(d)
+	if !ok { // the subscriber is no pipeline's, so there is nothing to contradict
 		return step(d)
 	}
 	if err := misfit(chain, consumer, schema); err != nil {
@@ -29,7 +29,7 @@ func runInChain(d *delivery.Delivery, consumer, schema string, step delivery.Ste
 
 // misfit returns why a Dedup or DeadLetter with these settings would store events twice, or where the subscriber does not look. Empty
 // settings fit.
-func misfit(chain *secondstage.OwnChain, consumer, schema string) error {
+func misfit(chain secondstage.OwnChain, consumer, schema string) error {
 	subscribersName, subscribersSchema, _ := chain.Settings()
 	switch {
 	case chain.IsInsideMiddleware():
@@ -47,8 +47,8 @@ func misfit(chain *secondstage.OwnChain, consumer, schema string) error {
 // given up long before the time that the user has set. own is the Park of the calling DeadLetter, and is empty for Dedup. If refused is
 // true, return err and make no attempt.
 func refuseUnusedFor(d *delivery.Delivery, own delivery.Park) (refused bool, err error) {
-	chain := secondstage.OwnChainOf(d)
-	if chain == nil || own.HasLimit() || d.HasRounds() { // a DeadLetter further out may have the rounds
+	chain, ok := secondstage.OwnChainOf(d)
+	if !ok || own.HasLimit() || d.HasRounds() { // a DeadLetter further out may have the rounds
 		return false, nil
 	}
 	if _, _, park := chain.Settings(); park.For <= 0 {
@@ -57,10 +57,10 @@ func refuseUnusedFor(d *delivery.Delivery, own delivery.Park) (refused bool, err
 	return true, chain.Refuse(d, errForUnused)
 }
 
-// asRound returns the attempts for a delivery.Settler. Behind a pipeline's Subscriber, they first wait for their turn.
+// asRound returns the attempts for a delivery.Settler. Behind a pipeline's Subscriber, they first wait for the topic's permit.
 func asRound(attempts delivery.Attempt) delivery.Attempt {
 	return func(d *delivery.Delivery) (delivery.Result, error) {
-		if chain := secondstage.OwnChainOf(d); chain != nil {
+		if chain, ok := secondstage.OwnChainOf(d); ok {
 			return chain.Round(d, attempts)
 		}
 		return attempts(d)

@@ -18,7 +18,6 @@ type Handover struct {
 	Consumer  string           // the consumer whose message this is
 	Delivered *message.Message // the subscriber's own message, which no middleware sees
 	Sent      *message.Message // the copy; the caller waits for its ack or nack
-	Owner     any              // lets the caller find its own state again
 
 	taken   sync.Once // sets handler
 	handler string    // the router's handler that has got the copy
@@ -27,26 +26,39 @@ type Handover struct {
 	published atomic.Bool // a run of the handler has written to the outbox
 }
 
-type handoverKey struct{}
-
-// WithHandover returns the context for the copy.
-func WithHandover(ctx context.Context, h *Handover) context.Context {
-	return context.WithValue(ctx, handoverKey{}, h)
+// Sender is a caller's own state for one copy. The core needs only its Handover, and the caller finds the rest again with SenderOf.
+type Sender interface {
+	Handover() *Handover
 }
 
-// HandoverOf returns nil unless the message with this context is such a copy. The Handover belongs to the first handler that asks for it.
+type senderKey struct{}
+
+// WithSender returns the context for the copy.
+func WithSender(ctx context.Context, s Sender) context.Context {
+	return context.WithValue(ctx, senderKey{}, s)
+}
+
+// SenderOf returns nil unless the message with this context is such a copy. The Sender belongs to the first handler that asks for it.
 // That handler can pass its context on to another one, for example through a GoChannel, and the other handler gets nil.
-func HandoverOf(ctx context.Context) *Handover {
-	h, ok := ctx.Value(handoverKey{}).(*Handover)
+func SenderOf(ctx context.Context) Sender {
+	s, ok := ctx.Value(senderKey{}).(Sender)
 	if !ok {
 		return nil
 	}
-	handler := message.HandlerNameFromCtx(ctx)
+	h, handler := s.Handover(), message.HandlerNameFromCtx(ctx)
 	h.taken.Do(func() { h.handler = handler })
 	if h.handler != handler {
 		return nil
 	}
-	return h
+	return s
+}
+
+// HandoverOf returns the Handover of SenderOf, or nil.
+func HandoverOf(ctx context.Context) *Handover {
+	if s := SenderOf(ctx); s != nil {
+		return s.Handover()
+	}
+	return nil
 }
 
 // consumer returns the consumer's name, or "" if h is nil.

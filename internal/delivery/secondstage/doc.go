@@ -12,6 +12,7 @@
 //	middleware.go        the inside of the pipeline's Middleware
 //	changed_payload.go   earlier middleware that replaces the payload
 //	own_chain.go         what a user's own chain reports
+//	rehearsal.go         the test kit's second run of a handler
 //	skipper.go           the events that the consumer's Types keep from the router
 //	first_stage_rows.go  the rows that the consumer stored while it had NoTransaction
 package secondstage

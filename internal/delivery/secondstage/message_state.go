@@ -3,7 +3,7 @@ package secondstage
 import (
 	"context"
 	"database/sql"
-	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -13,8 +13,8 @@ import (
 	"github.com/millrace-go/millrace/internal/inbox"
 )
 
-// errRehearsed rolls back a successful effect for the test kit. No middleware sees it, so it uses up no retry.
-var errRehearsed = errors.New("the test rolls back the first attempt")
+// errRefused rolls back a successful effect after refuse has nacked its message.
+var errRefused = fmt.Errorf("%w", delivery.ErrNacked)
 
 // messageState connects a Subscription to Millrace's middleware on the user's router, for one message. It travels in that message's
 // context. It is also the delivery.Way of the pipeline's Middleware, and is safe for concurrent use.
@@ -26,7 +26,7 @@ type messageState struct {
 	transit      lostcontext.Transit // counts the copy until it reaches the middleware, in case it loses its context
 	verdict      verdict             // whether the router's ack counts
 	changes      outerChanges        // used only by the pipeline's Middleware
-	chain        OwnChain            // used only by a user's own chain
+	chain        chainNotes          // used only by a user's own chain
 
 	served  atomic.Bool  // the pipeline's Middleware has got the message
 	effects atomic.Int32 // the handlers that are running in their transaction
@@ -41,19 +41,16 @@ func newMessageState(s *Subscription, delivered *message.Message) *messageState 
 		handover:     delivery.Handover{Consumer: s.config.Name, Delivered: delivered, Sent: delivered.Copy()},
 		verdict:      verdict{ended: ctx.Done(), lost: s.lost, returned: make(chan struct{}, 1)},
 	}
-	state.handover.Owner, state.chain.state = state, state
-	state.handover.Sent.SetContext(delivery.WithHandover(ctx, &state.handover))
+	state.handover.Sent.SetContext(delivery.WithSender(ctx, state))
 	return state
 }
 
-// stateOf returns nil unless a Subscription has sent the message to the handler that asks.
-func stateOf(ctx context.Context) *messageState { return stateIn(delivery.HandoverOf(ctx)) }
+// Handover implements delivery.Sender.
+func (state *messageState) Handover() *delivery.Handover { return &state.handover }
 
-func stateIn(handover *delivery.Handover) *messageState {
-	if handover == nil {
-		return nil
-	}
-	state, _ := handover.Owner.(*messageState)
+// stateOf returns nil unless a Subscription has sent the message to the handler that asks.
+func stateOf(ctx context.Context) *messageState {
+	state, _ := delivery.SenderOf(ctx).(*messageState)
 	return state
 }
 
@@ -112,28 +109,19 @@ func (state *messageState) Transact(
 	return state.once(ctx, batch, e, work.Run)
 }
 
-// once calls batch.Once, and notes for the verdict whether the inbox has recorded the event. In the test kit, a script may roll back a
-// successful effect, to show that the handler can run twice. once then runs the effect again.
+// once runs the event's transaction, and notes for the verdict whether the inbox has recorded the event.
 func (state *messageState) once(
 	ctx context.Context, batch *inbox.Batch, e inbox.Event, effect func(context.Context, *sql.Tx) error,
 ) (inbox.Outcome, error) {
-	watched := func(ctx context.Context, tx *sql.Tx) (err error) {
+	outcome, err := state.subscription.transact(ctx, batch, e, func(ctx context.Context, tx *sql.Tx) error {
 		state.effects.Add(1)
 		defer state.effects.Add(-1)
-		err = effect(ctx, tx)
+		err := effect(ctx, tx)
 		if err == nil && state.refused.Load() {
-			return delivery.ErrNacked // refuse has nacked the message, so the effect must roll back
-		}
-		// Only the test kit sets a script. Attempted tells it of the attempt, and returns true if it wants a rollback.
-		if script := state.subscription.script; script != nil && script.Attempted(e.ID, err) {
-			return errRehearsed
+			return errRefused
 		}
 		return err
-	}
-	outcome, err := batch.Once(ctx, e, watched)
-	if errors.Is(err, errRehearsed) {
-		outcome, err = batch.Once(ctx, e, watched)
-	}
+	})
 	state.verdict.noteRecorded(err == nil)
 	return outcome, err
 }

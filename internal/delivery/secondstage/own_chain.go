@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/process/guard"
@@ -20,39 +22,37 @@ import (
 var errSettingsUnused = errors.New("the ConsumerConfig of SubscriberWith does not reach a chain of your own: use the pipeline's Middleware instead")
 
 // OwnChain is the delivery.Way of one message in such a chain. It is safe for concurrent use.
-type OwnChain struct {
-	delivery.Direct
+type OwnChain struct{ state *messageState }
 
-	state      *messageState
+// chainNotes is what the steps of a user's own chain leave for each other, and for the Subscription.
+type chainNotes struct {
 	settlerCtx atomic.Pointer[context.Context] // the message's context when it reached a Settler; nil without one
 	failure    atomic.Value                    // the class of the last attempt's error, or ""
 	panicked   atomic.Bool                     // a panic has passed through a DeadLetter
 }
 
-// OwnChainOf returns nil unless a Subscription has sent the message of the identified delivery.
-func OwnChainOf(d *delivery.Delivery) *OwnChain {
-	if state := stateIn(d.Handover()); state != nil {
-		return &state.chain
-	}
-	return nil
+// OwnChainOf returns false unless a Subscription has sent the delivery's message.
+func OwnChainOf(d *delivery.Delivery) (OwnChain, bool) {
+	state := stateOf(d.Context())
+	return OwnChain{state}, state != nil
 }
 
 // Settings returns the settings of the Subscription that the chain must not contradict.
-func (c *OwnChain) Settings() (consumer, schema string, park delivery.Park) {
+func (c OwnChain) Settings() (consumer, schema string, park delivery.Park) {
 	s := c.state.subscription
 	return s.config.Name, s.settler.Schema, s.settler.Park
 }
 
 // IsInsideMiddleware reports whether the chain runs inside the pipeline's Middleware, which has begun a transaction already.
-func (c *OwnChain) IsInsideMiddleware() bool { return c.state.inTransaction() }
+func (c OwnChain) IsInsideMiddleware() bool { return c.state.inTransaction() }
 
 // Refuse reports a mistake in the chain, and has the event delivered again. Return its result, and make no attempt.
-func (c *OwnChain) Refuse(d *delivery.Delivery, mistake error) error {
+func (c OwnChain) Refuse(d *delivery.Delivery, mistake error) error {
 	return c.state.refuse(d, mistake)
 }
 
 // Run runs the step of a Dedup or DeadLetter, and notes its result for the Subscription.
-func (c *OwnChain) Run(d *delivery.Delivery, step delivery.Step) error {
+func (c OwnChain) Run(d *delivery.Delivery, step delivery.Step) error {
 	state, s := c.state, c.state.subscription
 	// Log two mistakes once for each Subscription: a consumer that seems renamed, and settings that such a chain ignores.
 	s.compared.Do(func() {
@@ -66,7 +66,7 @@ func (c *OwnChain) Run(d *delivery.Delivery, step delivery.Step) error {
 	returned := false
 	defer func() { // only a panic keeps step from returning
 		isBehindSettler := d.AdmittedFor() != ""
-		c.panicked.Store(!returned && isBehindSettler)
+		c.state.chain.panicked.Store(!returned && isBehindSettler)
 	}()
 	d.Way = c
 	err := step(d)
@@ -80,16 +80,16 @@ func (c *OwnChain) Run(d *delivery.Delivery, step delivery.Step) error {
 
 // hasEscapedPanic reports whether a panic has unwound through a Settler. Such a panic has not counted as an attempt, so the event would be
 // delivered again without end.
-func (c *OwnChain) hasEscapedPanic() bool {
-	return !c.state.verdict.isOpen() && c.panicked.Load() // middleware that is still running may yet count the panic
+func (state *messageState) hasEscapedPanic() bool {
+	return !state.verdict.isOpen() && state.chain.panicked.Load() // middleware that is still running may yet count the panic
 }
 
 // Round makes the attempts of one round for a Settler.
 //
 // A Consumer takes the topic's permit for each attempt. A user's chain may have a Timeout middleware around each attempt, and the wait for
 // the permit would use up that time. So here, the outermost Settler with a database takes the permit for the whole round.
-func (c *OwnChain) Round(d *delivery.Delivery, attempts delivery.Attempt) (delivery.Result, error) {
-	c.settlerCtx.Store(new(d.Context()))
+func (c OwnChain) Round(d *delivery.Delivery, attempts delivery.Attempt) (delivery.Result, error) {
+	c.state.chain.settlerCtx.Store(new(d.Context()))
 	if d.IsFirstAdmitted() {
 		give, err := c.state.subscription.config.AwaitTopicPermit(d)
 		if err != nil {
@@ -100,18 +100,26 @@ func (c *OwnChain) Round(d *delivery.Delivery, attempts delivery.Attempt) (deliv
 	return attempts(d)
 }
 
+// Attempt implements delivery.Way. Only a Consumer calls it.
+func (OwnChain) Attempt(d *delivery.Delivery, effect *delivery.Effect) (delivery.Result, error) {
+	return effect.Apply(d)
+}
+
+// BeforeHandler implements delivery.Way, and changes nothing.
+func (OwnChain) BeforeHandler(*message.Message) {}
+
 // Stored implements delivery.Way. The settler is the DeadLetter's, and lacks the hook of the consumer's settings.
-func (c *OwnChain) Stored(d *delivery.Delivery, settler *delivery.Settler, as inbox.Disposition) {
+func (c OwnChain) Stored(d *delivery.Delivery, settler *delivery.Settler, as inbox.Disposition) {
 	settler.CallOnDisposed(d, as)
 	c.state.subscription.settler.CallOnDisposed(d, as)
 }
 
 // Transact implements delivery.Way. It reports one attempt to Health, to the watch for outages and to the consumer's hooks. Because each
 // attempt passes here, OnRetried also sees the retries of Watermill's own Retry middleware.
-func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *inbox.Batch, e inbox.Event, work delivery.Work) (inbox.Outcome, error) {
+func (c OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *inbox.Batch, e inbox.Event, work delivery.Work) (inbox.Outcome, error) {
 	config := &c.state.subscription.config
 	// Assume a panic until the attempt has returned. previous is empty unless an earlier attempt of this delivery has failed.
-	previous, _ := c.failure.Swap(inbox.ClassPanic).(string)
+	previous, _ := c.state.chain.failure.Swap(inbox.ClassPanic).(string)
 	if hook := config.Retry.OnRetried; hook != nil && previous != "" {
 		guard.Hook(config.Effect.Logger, "OnRetried", logkeys.Consumed(e.Consumer, e.Delivery.Topic, e.ID, e.Headers), func() { hook(d.Message, previous) })
 	}
@@ -128,11 +136,11 @@ func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *in
 	// Keep the class of the failure for OnRetried in the next attempt. A blocked key or a taken UUID is no failure.
 	switch {
 	case err == nil, errors.Is(err, inbox.ErrBlocked), errors.Is(err, inbox.ErrOtherTopic):
-		c.failure.Store("")
+		c.state.chain.failure.Store("")
 	case inbox.IsInfrastructure(err):
-		c.failure.Store(inbox.ClassInfrastructure)
+		c.state.chain.failure.Store(inbox.ClassInfrastructure)
 	default:
-		c.failure.Store(delivery.Classify(err))
+		c.state.chain.failure.Store(delivery.Classify(err))
 	}
 	config.Outage.Notice(err)
 	d.Message.SetContext(ctx) // the hooks must not get the context of the finished transaction
@@ -142,8 +150,8 @@ func (c *OwnChain) Transact(ctx context.Context, d *delivery.Delivery, batch *in
 
 // settlerContext returns the context with which the Settler has got the message. If the deadline of that context has passed, the Settler
 // does not count a failed attempt. The deadline of a Timeout between the Settler and the handler is different: its failures count.
-func (c *OwnChain) settlerContext() context.Context {
-	if ctx := c.settlerCtx.Load(); ctx != nil {
+func (c OwnChain) settlerContext() context.Context {
+	if ctx := c.state.chain.settlerCtx.Load(); ctx != nil {
 		return *ctx
 	}
 	return context.Background()

@@ -139,7 +139,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 	}
 	ctx = msg.Context()
 	state := newMessageState(s, msg)
-	// If the handler must get one event at a time, wait for this event's turn here. A later wait would use up the router's Timeout.
+	// If the handler must get one event at a time, wait for the topic's permit here. A later wait would use up the router's Timeout.
 	endReservation, err := s.config.ReserveTopicPermit(ctx, &state.handover, fromInbox)
 	if err != nil {
 		msg.Nack()
@@ -225,7 +225,7 @@ func (s *Subscription) reportNack(ctx context.Context, state *messageState) {
 		nacked.Topic = s.topic // only the router's copy is sure to name the topic
 		s.config.Activity.Nacked(nacked)
 	}
-	if state.chain.hasEscapedPanic() && !delivery.Stopping(ctx) {
+	if state.hasEscapedPanic() && !delivery.Stopping(ctx) {
 		s.panics.Failed(s.settler.Logger, panicsEscape, errNoRecoverer, delivery.LogKeys(msg, s.config.Name).Fields())
 	}
 }
