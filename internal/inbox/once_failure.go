@@ -3,8 +3,8 @@ package inbox
 // This file ends a transaction of Store.Once that has failed. A failure of the handler must count towards the limit of retries, but
 // a database outage must not. A handler may also have committed or rolled back by itself, against the rules.
 //
-// So each way to fail has a function that rolls back and collects failure.Facts: failed, endedEarly, notSent and notReleased. All of
-// them end in judge, which turns the facts into the error that Once returns.
+// So each way to fail has a function that rolls back and collects evidence: failed, endedEarly, notSent and notReleased. Each
+// passes its evidence to judge, which turns that into the error that Once returns.
 
 import (
 	"context"
@@ -29,10 +29,12 @@ var ownRowSQL string
 
 var errClosedEarly = errors.New("the connection was closed before COMMIT")
 
-// inquiry finds out why the transaction of one event has failed.
-type inquiry struct {
-	*soleTx
-	confirmedOpen  bool // after a failed effect, the server has confirmed that the session is still in this transaction
+// evidence is all that is known about a failed transaction of one event, after its rollback.
+type evidence struct {
+	failure.Facts
+	err error
+
+	confirmedOpen  bool // after a failed effect, the server has confirmed that the session was still in this transaction
 	databaseSilent bool // the effect has run out of time while the database did not answer
 }
 
@@ -41,35 +43,38 @@ type inquiry struct {
 // A lost connection does not prove an outage, because lib/pq and pgx also drop the connection when a statement's context ends. So
 // failed checks whether the database answers. Otherwise a statement that always times out would count as an outage, and be retried for
 // ever.
-func (t *inquiry) failed(run *effectRun, err error) error {
+func (t *soleTx) failed(run *effectRun, err error) error {
 	const rollsBack = true
 	stop := t.hurryAfter(run.ctx, rollsBack) // a database that does not answer must not delay the retry
 	defer stop()
 	f, err := t.observe(run, err)
-	state := failure.Usable
+	state, confirmedOpen := failure.Usable, false
 	if !run.leftWriter { // pgx can panic if that goroutine's statement meets an open query
-		state = t.probe(f, err) // may ask the server whether the session is still in this transaction
+		state, confirmedOpen = t.askState(f, err)
 	}
 	f.Tx = t.rollBack(state)
+
 	// If the connection is gone, find out whether the database is at fault. A permanent error counts in either case.
+	databaseSilent := false
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {
-		t.databaseSilent = t.store.server.timedOutInSilence(run.ctx, err)
-		f.Excused = f.Excused || t.databaseSilent     // an excused timeout does not count as an attempt
+		databaseSilent = t.store.server.timedOutInSilence(run.ctx, err)
+		f.Excused = f.Excused || databaseSilent       // an excused timeout does not count as an attempt
 		declaredOutage := f.Error == failure.Declared // the error wraps ErrInfrastructure, so no ping is needed
 		f.Answers = !declaredOutage && t.store.server.answers(run.ctx)
 	}
-	return t.judge(f, err)
+	return t.judge(evidence{Facts: f, err: err, confirmedOpen: confirmedOpen, databaseSilent: databaseSilent})
 }
 
-// probe returns the state of a transaction in which an effect has failed with err. It normally asks the server.
+// askState returns the state of a transaction in which an effect has failed with err. It normally asks the server. confirmedOpen
+// means that the server has answered Usable, so the effect cannot have committed.
 //
-// probe just assumes Usable in two cases. After a timeout or a stop, the server may not be answering. After an SQL error, the
+// askState just assumes Usable in two cases. After a timeout or a stop, the server may not be answering. After an SQL error, the
 // transaction is probably aborted, and could answer no question. But for a few kinds of error, the verdict depends on whether they
-// came from this connection or from another. For those, probe always asks: if the question fails, this transaction is aborted.
-func (t *inquiry) probe(f failure.Facts, err error) failure.TxState {
+// came from this connection or from another. For those, askState always asks: if the question fails, this transaction is aborted.
+func (t *soleTx) askState(f failure.Facts, err error) (state failure.TxState, confirmedOpen bool) {
 	contextEnded := f.TimedOut || f.Stopped
 	if !f.Error.DependsOnSource() && (contextEnded || postgres.State(err) != "") {
-		return failure.Usable
+		return failure.Usable, false
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, postgres.SettleTimeout)
 	defer cancel()
@@ -81,16 +86,15 @@ func (t *inquiry) probe(f failure.Facts, err error) failure.TxState {
 	}
 	switch {
 	case err != nil:
-		return failure.Aborted
+		return failure.Aborted, false
 	case !same: // the effect has run COMMIT or ROLLBACK as a statement
-		return failure.Escaped
+		return failure.Escaped, false
 	}
-	t.confirmedOpen = true // the effect cannot have committed, so judge need not look for its row
-	return failure.Usable
+	return failure.Usable, true
 }
 
 // endedEarly returns the result of a successful effect whose transaction was over before the inbox could commit it.
-func (t *inquiry) endedEarly(run *effectRun) error {
+func (t *soleTx) endedEarly(run *effectRun) error {
 	f, err := t.observe(run, sql.ErrTxDone)
 	f.Step = failure.Finish // the effect has succeeded, and the inbox has sent no COMMIT
 	f.Tx = t.rollBack(failure.Ended)
@@ -98,23 +102,23 @@ func (t *inquiry) endedEarly(run *effectRun) error {
 	if f.Tx != failure.Escaped {
 		f.Tx = failure.Ended
 	}
-	return t.judge(f, err)
+	return t.judge(evidence{Facts: f, err: err})
 }
 
 // notSent handles an effect that returned nil although its connection was closed, so that COMMIT cannot be sent. Usually a statement
 // has timed out, and the effect has ignored the error. This must not count as an outage, or the event would be retried for ever.
-func (t *inquiry) notSent(run *effectRun) error {
+func (t *soleTx) notSent(run *effectRun) error {
 	f, err := t.observe(run, errClosedEarly)
 	f.Step = failure.Finish // the effect has succeeded, and no COMMIT was sent
 	f.Tx = t.rollBack(failure.Lost)
 	// If the database has been running all the time, no outage can have closed the connection.
 	f.RanThrough = f.Tx == failure.Lost && !f.Stopped && t.store.server.ranThrough(t.ctx, t.began)
-	return t.judge(f, err)
+	return t.judge(evidence{Facts: f, err: err})
 }
 
 // notReleased rolls back after the statement that releases the key has failed. That statement is the first after the effect, so the
 // effect may be at fault. For example, the effect may have left sql.Rows open, or ignored an error that aborted the transaction.
-func (t *inquiry) notReleased(err error) error {
+func (t *soleTx) notReleased(err error) error {
 	f := failure.Facts{Step: failure.Finish, Error: failure.KindOf(err)}
 	f.Tx = t.rollBack(failure.Usable)
 	switch {
@@ -131,7 +135,7 @@ func (t *inquiry) notReleased(err error) error {
 	default:
 		err = infrastructure("release followers", err)
 	}
-	return t.judge(f, err)
+	return t.judge(evidence{Facts: f, err: err})
 }
 
 // notCommitted returns the facts that an error of COMMIT reveals. Their Step is Commit if the COMMIT may have succeeded, and Finish if
@@ -165,9 +169,10 @@ func commitError(err error) error {
 	return fmt.Errorf("inbox: commit: %w", err)
 }
 
-// judge turns the facts about a failed transaction into the error for the caller. It first checks whether the effect has committed by
+// judge turns the evidence about a failed transaction into the error for the caller. It first checks whether the effect has committed by
 // itself. If the effect has done so and returned no error, the event is handled, and judge returns nil.
-func (t *inquiry) judge(f failure.Facts, err error) error {
+func (t *soleTx) judge(found evidence) error {
+	f := found.Facts
 	t.endTx()                                                  // frees the connection first, because the pool may have no other for the queries below
 	endedInSQL := f.Tx == failure.Escaped                      // by the statement COMMIT or ROLLBACK
 	endedByCall := f.Tx == failure.Ended && t.ctx.Err() == nil // by Commit or Rollback, and not by a cancelled context
@@ -177,9 +182,9 @@ func (t *inquiry) judge(f failure.Facts, err error) error {
 		if t.hasCommitted() {
 			f.Tx = failure.Committed
 		}
-	case t.confirmedOpen: // probe has found the session still in the transaction, so the effect has not committed
+	case found.confirmedOpen: // the effect has not committed
 	case f.Step == failure.Commit: // a row would prove nothing, because the inbox's own COMMIT may have succeeded
-	case t.databaseSilent, f.Stopped && f.Tx == failure.Lost: // the database seems down: a query would only delay the retry or the shutdown
+	case found.databaseSilent, f.Stopped && f.Tx == failure.Lost: // the database seems down: a query would only delay the retry or the shutdown
 	default:
 		t.reportUnseenCommit()
 	}
@@ -194,15 +199,15 @@ func (t *inquiry) judge(f failure.Facts, err error) error {
 	case failure.SelfRollback:
 		t.store.giveUp(t.event)
 	}
-	return verdict.Explain(err)
+	return verdict.Explain(found.err)
 }
 
 // hasCommitted reports whether the event's row has committed. If the query fails, hasCommitted logs an error. This is the only
 // chance to warn of a partial commit, because the next delivery would look like an ordinary duplicate.
-func (t *inquiry) hasCommitted() bool {
+func (t *soleTx) hasCommitted() bool {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
-	done, err := t.done(ctx)
+	done, err := t.isDone(ctx)
 	if err != nil {
 		t.store.logger.Error("A handler ended its transaction, and may have committed a part of its effect",
 			fmt.Errorf("%w: %w", failure.ErrEndedByHandler, err), t.event.logFields())
@@ -213,10 +218,10 @@ func (t *inquiry) hasCommitted() bool {
 // reportUnseenCommit logs an error if the event's inbox row is committed although the attempt has failed. The effect may have committed,
 // and then begun another transaction or lost the connection. Without this log line, the next attempt would look like an ordinary
 // duplicate. The attempt still counts as failed, because the row could also come from another process that has just handled the event.
-func (t *inquiry) reportUnseenCommit() {
+func (t *soleTx) reportUnseenCommit() {
 	ctx, cancel := postgres.Settling(t.ctx)
 	defer cancel()
-	if done, err := t.done(ctx); err == nil && done { // an outage shows in the next attempt
+	if done, err := t.isDone(ctx); err == nil && done { // an outage shows in the next attempt
 		t.store.logger.Error("A handler committed before it failed, unless another process has just handled the event",
 			failure.SelfCommit.Explain(nil), t.event.logFields())
 		t.continueKey() // the row is done in either case
@@ -225,14 +230,14 @@ func (t *inquiry) reportUnseenCommit() {
 
 // continueKey lets the next event of the key run, after the event's row was committed by someone other than the inbox. The worker
 // gets that event if it was claimed together with this one. Otherwise a separate transaction makes it due.
-func (t *inquiry) continueKey() {
+func (t *soleTx) continueKey() {
 	const claimIsCertain = false // only the inbox's own COMMIT proves that the claim on the next event has committed
 	t.stored.handOver(&t.effectTx, t.event, claimIsCertain)
 	t.stored.releaseAfter(&t.effectTx, t.event)
 }
 
-// done asks on another connection whether the event's row has committed as done.
-func (t *inquiry) done(ctx context.Context) (done bool, err error) {
+// isDone asks on another connection whether the event's row has committed as done.
+func (t *soleTx) isDone(ctx context.Context) (done bool, err error) {
 	err = postgres.QueryRow(ctx, t.store.db, t.store.SQL(doneSQL), t.event.Consumer, t.event.ID).Scan(&done)
 	return done, err
 }

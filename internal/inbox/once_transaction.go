@@ -28,8 +28,7 @@ type soleTx struct {
 	event  *Event
 	stored storedRow // used only if the event has a row already: it was parked, or is a dead letter that was put back on its topic
 
-	began            time.Time // when the attempt began, before the wait for a connection
-	connectionClosed bool      // set by call: the effect has succeeded, but the driver had closed the connection by then
+	began time.Time // when the attempt began, before the wait for a connection
 }
 
 // prepareOpening sets up the statement that takes the event, so that a pgx pool can send it together with BEGIN in one round trip.
@@ -105,40 +104,46 @@ func (t *soleTx) apply(ctx context.Context, budget time.Duration, effect func(ct
 	originalBudget := max(budget, t.event.budget) // the event may have waited in a Batch before
 	run := t.newRun(ctx, t.event, originalBudget)
 	defer func() { run.done() }() // insertRowsOf replaces run.done
-	queued, err := t.call(ctx, run, effect)
-	if err == nil && queued && !t.connectionClosed {
+	left, err := t.call(ctx, run, effect)
+	if err == nil && left.queuedRows && !left.closedConnection {
 		err = t.insertRowsOf(run)
 	}
 	rollsBack := err != nil
 	stop := t.hurryAfter(ctx, rollsBack)
 	defer stop()
 	if err != nil {
-		err = t.inquiry().failed(run, err) // rolls back, and decides whether the attempt counts
+		err = t.failed(run, err) // rolls back, and decides whether the attempt counts
 	} else {
-		err = t.commit(run)
+		err = t.commit(run, left)
 	}
 	return run.explain(err) // names HandlerTimeout if the effect has outlasted it
 }
 
-// call runs the effect, and reports whether it has queued rows with event.QueueInsert. If the effect panics, call rolls back and checks
-// whether the effect had ended the transaction. The panic then continues.
-func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx context.Context, tx *sql.Tx) error) (queued bool, err error) {
+// leftByEffect is what the commit must know about an effect that has returned.
+type leftByEffect struct {
+	queuedRows       bool // it has queued rows with event.QueueInsert
+	closedConnection bool // it has succeeded, but the driver had closed the connection by then
+}
+
+// call runs the effect. If the effect panics, call rolls back and checks whether the effect had ended the transaction. The panic then
+// continues.
+func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx context.Context, tx *sql.Tx) error) (left leftByEffect, err error) {
 	result := failure.ErrUnwound // stays if the effect panics or calls runtime.Goexit
 	returned := false
 	defer func() {
-		queued, err = t.afterEffect(run, result)
-		t.connectionClosed = err == nil && t.session.Closed()
+		left.queuedRows, err = t.afterEffect(run, result)
+		left.closedConnection = err == nil && t.session.Closed()
 		t.pgxConn.Release() // the effect may not reach the pgx connection any more
 		if !returned {
 			const rollsBack = true
 			stop := t.hurryAfter(ctx, rollsBack)
 			defer stop()
-			err = t.inquiry().failed(run, err)
+			err = t.failed(run, err)
 		}
 	}()
 	result = effect(&run.watch, t.tx)
 	returned = true
-	return queued, err
+	return left, err
 }
 
 // hurryAfter cancels the transaction shortly after ctx ends, so that a database that does not answer cannot delay a shutdown or a
@@ -156,24 +161,24 @@ func (t *soleTx) hurryAfter(ctx context.Context, rollsBack bool) (stop func() bo
 }
 
 // commit releases the key if the event was parked, and commits.
-func (t *soleTx) commit(run *effectRun) error {
+func (t *soleTx) commit(run *effectRun, left leftByEffect) error {
 	// The transaction may be over already, because the effect has ended it or its context has ended. Check that first: once
 	// Commit has been called, its error does not tell whether COMMIT was sent.
 	if t.pgxSawNoTx || t.ctx.Err() != nil {
-		return t.inquiry().endedEarly(run)
+		return t.endedEarly(run)
 	}
-	if t.connectionClosed {
-		return t.inquiry().notSent(run)
+	if left.closedConnection {
+		return t.notSent(run)
 	}
 	if err := t.stored.releaseIn(&t.effectTx); err != nil {
-		return t.inquiry().notReleased(err)
+		return t.notReleased(err)
 	}
 	// Confirmed refuses a success if t.ctx has ended during COMMIT, because a synchronous standby may then lack the transaction.
 	if err := postgres.Confirmed(t.ctx, t.tx.Commit()); err != nil {
 		if failure.OutcomeUnknown(err) {
 			t.stored.handOver(&t.effectTx, t.event, false) // the commit may have succeeded, and with it the claim on the key's next event
 		}
-		return t.inquiry().judge(notCommitted(err), commitError(err))
+		return t.judge(evidence{Facts: notCommitted(err), err: commitError(err)})
 	}
 	t.stored.handOver(&t.effectTx, t.event, true) // if take has claimed the key's next event, the same worker gets it
 	if t.stored.releasesLater() {
@@ -181,6 +186,3 @@ func (t *soleTx) commit(run *effectRun) error {
 	}
 	return nil
 }
-
-// inquiry begins the search for the cause of a failure.
-func (t *soleTx) inquiry() *inquiry { return &inquiry{soleTx: t} }
