@@ -3,6 +3,8 @@ package inbox
 // This file runs the effects of a shared transaction, one after another. A member whose effect succeeds gets the outcome Applied,
 // which holds only if the transaction commits. What follows a failure depends on the mode: with savepoints, only that effect is
 // undone. Without them, the transaction is spoilt, and the Batch repeats it with savepoints.
+//
+// Each step returns what it has found. runEffect returns the effectResult of one member, and apply adds those up to a seriesResult.
 
 import (
 	"context"
@@ -25,101 +27,145 @@ const (
 	rollbackToSQL    = "rollback to savepoint millrace_event"
 )
 
-// effectSeries runs effects in one transaction, and notes what they have done to it.
+// effectSeries runs effects in one transaction.
 type effectSeries struct {
 	*effectTx
 	savepoints bool // each effect has a savepoint, so a failure undoes only that effect
+}
 
-	queues         []*queue // the rows of event.QueueInsert, if there are no savepoints
-	anySucceeded   bool     // an effect has succeeded, so later effects see any session settings that it has changed
-	lostRace       bool     // a statement has lost a conflict with another transaction, so no more effects start
-	quick          bool     // the effects took less than quickEffect on average
-	databaseSilent bool     // an effect has run out of time while the database did not answer
+// effectResult is what one effect means for its member, and for the transaction.
+type effectResult struct {
+	memberResult
 
-	// An effect must not commit or roll back the transaction. These fields are signs that an effect has done so anyway.
-	culprit       *member // the member after whose effect the transaction was over; nil if that is unknown
+	lostRace       bool // a statement has lost a conflict with another transaction
+	databaseSilent bool // the effect has run out of time while the database did not answer
+
+	// An effect must not commit or roll back the transaction. These fields are signs that it has done so anyway.
+	endedTx       bool // the transaction was over after the effect
 	savepointGone bool
 }
 
-// apply runs the effects of the members that have got an inbox row. It skips a member by giving it an error for its caller, or a
-// reason to fall back to Store.Once. If apply returns an error, the transaction cannot commit, and no further effect has run.
-// startLimit is how long after the first effect further ones may start.
-func (t *effectSeries) apply(taken []*member, startLimit time.Duration) error {
+// seriesResult is what all effects together have done to the transaction.
+type seriesResult struct {
+	queues       []*queue // the rows of event.QueueInsert, if there are no savepoints
+	anySucceeded bool     // later effects see any session settings that a successful one has changed
+	quick        bool     // the effects took less than quickEffect on average
+	culprit      *member  // the member after whose effect the transaction was over; nil if that is unknown
+
+	lostRace, databaseSilent, savepointGone bool // true if it is for any effect
+}
+
+// add counts the effect of a member.
+func (s *seriesResult) add(m *member, r effectResult) {
+	if r.queuedRows != nil {
+		s.queues = append(s.queues, r.queuedRows)
+	}
+	if r.endedTx || r.savepointGone {
+		s.culprit = m
+	}
+	s.anySucceeded = s.anySucceeded || r.outcome == Applied
+	s.lostRace = s.lostRace || r.lostRace
+	s.databaseSilent = s.databaseSilent || r.databaseSilent
+	s.savepointGone = s.savepointGone || r.savepointGone
+}
+
+// apply runs the effects of the members that have got an inbox row, and sets each one's memberResult. If it returns an error, the
+// transaction cannot commit, and no further effect has run. The seriesResult is valid then too. startLimit is how long after the first
+// effect further ones may start.
+func (t *effectSeries) apply(taken []*member, startLimit time.Duration) (series seriesResult, err error) {
 	if len(taken) == 0 {
-		return nil
+		return series, nil
 	}
 	start := time.Now()
 	if t.savepoints {
 		if _, err := t.tx.ExecContext(t.ctx, savepointSQL); err != nil {
-			return infrastructure("batch: savepoint", err)
+			return series, infrastructure("batch: savepoint", err)
 		}
 	}
 	for _, m := range taken {
-		revoked := m.event.Terms.Check() // the consumer may have been paused or stopped while earlier effects ran
-		switch {
-		case revoked != nil:
-			m.err = revoked
-			continue
-		case m.ctx.Err() != nil:
-			m.err = infrastructure("batch", context.Cause(m.ctx))
-			continue
-		case time.Since(start) > startLimit:
-			m.fallbackReason = errNoTime
-			continue
-		case t.lostRace: // an effect has lost a conflict over a lock; finish soon, because the other transaction waits for our locks
-			m.fallbackReason = errGaveWay
+		if result, skipped := skipEffect(m, time.Since(start) > startLimit, series.lostRace); skipped {
+			m.memberResult = result
 			continue
 		}
-		if err := t.runEffect(m); err != nil {
-			return err
+		result, err := t.runEffect(m, series.anySucceeded)
+		m.memberResult = result.memberResult
+		series.add(m, result)
+		if err != nil {
+			return series, err
 		}
 	}
 	// After quick effects, the Batch waits a little longer for full batches.
-	t.quick = time.Since(start) < time.Duration(len(taken))*quickEffect
-	return nil
+	series.quick = time.Since(start) < time.Duration(len(taken))*quickEffect
+	return series, nil
+}
+
+// skipEffect reports whether a member's effect must not start. The member then gets an error for its caller, or a reason to fall back
+// to Store.Once.
+func skipEffect(m *member, timeIsUp, lostRace bool) (_ memberResult, skipped bool) {
+	revoked := m.event.Terms.Check() // the consumer may have been paused or stopped while earlier effects ran
+	switch {
+	case revoked != nil:
+		return memberResult{err: revoked}, true
+	case m.ctx.Err() != nil:
+		return memberResult{err: infrastructure("batch", context.Cause(m.ctx))}, true
+	case timeIsUp:
+		return memberResult{fallbackReason: errNoTime}, true
+	case lostRace: // finish soon, because the other transaction waits for our locks
+		return memberResult{fallbackReason: errGaveWay}, true
+	}
+	return memberResult{}, false
 }
 
 // applyAsOne runs a single effect for all taken members, as a slice needs it. They succeed or fail together. Call done after the
 // transaction: it ends the effect's context.
-func (t *effectSeries) applyAsOne(taken []*member, effect func(ctx context.Context, tx *sql.Tx) error) (done func(), err error) {
+func (t *effectSeries) applyAsOne(
+	taken []*member, effect func(ctx context.Context, tx *sql.Tx) error,
+) (series seriesResult, done func(), err error) {
 	if len(taken) == 0 {
-		return func() {}, nil
+		return series, func() {}, nil
 	}
 	first := taken[0] // each effect belongs to one member, so the first stands for the slice
 	run := t.newRun(first.ctx, &first.event, first.budget)
-	result := guard.Contained(func() error { return effect(&run.watch, t.tx) })
-	_, err = t.afterEffect(run, result)
-	t.queues = []*queue{&run.queuedRows} // commit inserts these rows
-	first.queuedRows = &run.queuedRows   // a repair inserts them instead if the effect has committed by itself
-	for _, m := range taken {
-		m.mayHaveWritten = true
-		if err == nil {
-			m.outcome = Applied
-		}
+	_, err = t.afterEffect(run, guard.Contained(func() error { return effect(&run.watch, t.tx) }))
+
+	result := memberResult{mayHaveWritten: true}
+	if err == nil {
+		result.outcome = Applied
 	}
-	// The effect has called Commit or Rollback. If it has run ROLLBACK as a statement instead, no member is named as the culprit.
-	// The writes for any event may then have committed by themselves, so abandon gives up all events.
-	if postgres.Done(t.tx) {
-		t.culprit = first
+	for _, m := range taken[1:] {
+		m.memberResult = result
 	}
-	return run.done, err
+	result.queuedRows = &run.queuedRows // they must be inserted only once
+	first.memberResult = result
+
+	// Done means that the effect has called Commit or Rollback. If it has run ROLLBACK as a statement instead, no member is named as the
+	// culprit. The writes for any event may then have committed by themselves, so abandon gives up all events.
+	series.add(first, effectResult{memberResult: result, endedTx: postgres.Done(t.tx)})
+	return series, run.done, err
 }
 
-// runEffect runs the effect of one member. An error means that the transaction cannot commit.
-func (t *effectSeries) runEffect(m *member) error {
+// runEffect runs the effect of one member. behindOthers means that an earlier effect has succeeded in this transaction. An error means
+// that the transaction cannot commit. The effectResult is valid then too.
+func (t *effectSeries) runEffect(m *member, behindOthers bool) (result effectResult, err error) {
 	run := t.newRun(m.ctx, &m.event, m.budget)
 	defer func() { run.done() }() // insertRowsOf replaces run.done
-	m.keepsErr = true             // from here on, an error of the member is its own, and survives a failure of the transaction
-	result := m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx})
-	queued, err := t.afterEffect(run, result)
-	if t.isOverAfterEffect() {
-		t.culprit = m // its effect is suspected of having committed or rolled back
-	}
+
+	started, returned := m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx})
+	queued, failed := t.afterEffect(run, returned)
+	endedTx := t.isOverAfterEffect()
+
 	// A savepoint cannot undo an effect that has left a goroutine behind, because that goroutine continues to write.
+	undone := false
 	if t.savepoints && !run.leftWriter {
-		return t.endWithSavepoint(m, run, queued, err)
+		if failed == nil && queued {
+			failed = t.insertRowsOf(run)
+		}
+		result, undone, err = t.endWithSavepoint(run, failed, endedTx, behindOthers)
+	} else {
+		result, err = t.endWithoutSavepoint(run, failed, endedTx)
 	}
-	return t.endWithoutSavepoint(m, run, err)
+	result.mayHaveWritten, result.endedTx = started && !undone, endedTx
+	return result, err
 }
 
 // isOverAfterEffect reports whether the transaction has ended while the latest effect ran. With pgx, afterEffect has noted the answer.
@@ -129,101 +175,91 @@ func (t *effectSeries) isOverAfterEffect() bool {
 	return t.pgxSawNoTx || pgxCannotTell && postgres.Done(t.tx)
 }
 
-// endWithoutSavepoint finishes an effect that cannot be undone alone. So err, the effect's error, spoils the whole transaction. The
+// endWithoutSavepoint finishes an effect that cannot be undone alone. So failed, the effect's error, spoils the whole transaction. The
 // effect's queued rows wait for the commit.
-func (t *effectSeries) endWithoutSavepoint(m *member, run *effectRun, err error) error {
-	t.queues = append(t.queues, &run.queuedRows)
-	m.queuedRows = &run.queuedRows
-	if err == nil {
-		m.outcome = Applied
+func (t *effectSeries) endWithoutSavepoint(run *effectRun, failed error, endedTx bool) (result effectResult, err error) {
+	if failed == nil {
+		result.outcome = Applied
 	} else {
 		// Unprotected says that an earlier effect may be the cause. Usable is only assumed, because the rollback is still to come.
-		t.judge(m, run, err, failure.Unprotected, failure.Usable)
+		result = t.judge(run, failed, failure.Unprotected, failure.Usable)
 	}
+	result.queuedRows = &run.queuedRows
+
 	switch {
-	case t.culprit != nil: // this effect has ended the transaction
-		return infrastructure("batch", errEnded)
-	case err != nil:
-		return errSpoilt
+	case endedTx:
+		return result, infrastructure("batch", errEnded)
+	case failed != nil:
+		return result, errSpoilt
 	}
-	return nil
+	return result, nil
 }
 
-// endWithSavepoint finishes an effect that ran after a savepoint. If the effect has succeeded, it keeps the writes and sets the
-// next savepoint. Otherwise it rolls back to the savepoint. err is the effect's error, and queued says whether it has rows to
-// insert.
-func (t *effectSeries) endWithSavepoint(m *member, run *effectRun, queued bool, err error) error {
-	if err == nil && queued {
-		err = t.insertRowsOf(run)
-	}
-	if err != nil {
-		return t.undoEffect(m, run, err)
+// endWithSavepoint finishes an effect that ran after a savepoint. If failed is nil, it keeps the writes and sets the next savepoint.
+// Otherwise it rolls back to the savepoint, and undone says whether that has worked.
+func (t *effectSeries) endWithSavepoint(run *effectRun, failed error, endedTx, behindOthers bool) (result effectResult, undone bool, err error) {
+	if failed != nil {
+		return t.undoEffect(run, failed, behindOthers)
 	}
 	_, err = t.tx.ExecContext(t.ctx, nextSavepointSQL)
 	if failure.IgnoredError(err) { // the effect has returned nil although one of its statements had failed
-		return t.undoEffect(m, run, failure.Ignored.Explain(err))
+		return t.undoEffect(run, failure.Ignored.Explain(err), behindOthers)
 	}
 	// An effect that has ended the transaction still counts as successful. abandon finds out whether it has committed.
-	endedByEffect := t.culprit != nil || postgres.State(err) == postgres.NoActiveTransaction
-	if err == nil || endedByEffect {
-		m.outcome, t.anySucceeded = Applied, true
+	if err == nil || endedTx || postgres.State(err) == postgres.NoActiveTransaction {
+		result.outcome = Applied
 	}
-	return t.savepointError(m, "release savepoint", err)
+	if err != nil {
+		result.savepointGone = isSavepointGone(err)
+		return result, false, infrastructure("batch: release savepoint", err)
+	}
+	return result, false, nil
 }
 
-// undoEffect rolls back to the savepoint of an effect that has failed with err, and decides what becomes of its member.
-func (t *effectSeries) undoEffect(m *member, run *effectRun, err error) error {
+// undoEffect rolls back to the savepoint of an effect that has failed, and decides what becomes of its member.
+func (t *effectSeries) undoEffect(run *effectRun, failed error, behindOthers bool) (result effectResult, undone bool, err error) {
 	company := failure.First // no earlier effect has left anything in the transaction
-	if t.anySucceeded {      // the settings or locks of an earlier effect may have caused the failure
+	if behindOthers {        // the settings or locks of an earlier effect may have caused the failure
 		company = failure.Behind
 	}
-	state := failure.Usable
-	_, rollbackErr := t.tx.ExecContext(t.ctx, rollbackToSQL)
-	switch {
-	case rollbackErr == nil:
-		m.mayHaveWritten = false // its writes are undone, so a forbidden COMMIT of a later effect cannot include them
-	case errors.Is(rollbackErr, sql.ErrTxDone):
-		state = failure.Ended
-	default:
-		state = failure.Lost // any other error counts as a lost connection
+	if _, err = t.tx.ExecContext(t.ctx, rollbackToSQL); err == nil {
+		return t.judge(run, failed, company, failure.Usable), true, nil
 	}
-	t.judge(m, run, err, company, state)
-	return t.savepointError(m, "roll back to savepoint", rollbackErr)
+
+	state := failure.Ended
+	if !errors.Is(err, sql.ErrTxDone) { // any other error counts as a lost connection
+		state = failure.Lost
+	}
+	result = t.judge(run, failed, company, state)
+	result.savepointGone = isSavepointGone(err)
+	return result, false, infrastructure("batch: roll back to savepoint", err)
 }
 
-// savepointError wraps err, the result of releasing m's savepoint or of rolling back to it. It returns nil if err is nil. If err
-// shows that the savepoint is gone, savepointError notes that m's effect has ended the transaction.
-func (t *effectSeries) savepointError(m *member, doing string, err error) error {
-	if err == nil {
-		return nil
-	}
+// isSavepointGone reports whether the error of a statement about a savepoint shows that an effect has ended the transaction.
+func isSavepointGone(err error) bool {
 	state := postgres.State(err)
-	savepointGone := state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint
-	if savepointGone {
-		t.culprit, t.savepointGone = m, true
-	}
-	return infrastructure("batch: "+doing, err)
+	return state == postgres.NoActiveTransaction || state == postgres.InvalidSavepoint
 }
 
 // judge decides whether a member whose effect has failed gets the error, runs again in a batch, or runs again alone. company says
 // whether other effects of the batch could have caused the failure. state is the state in which the effect has left the transaction.
-func (t *effectSeries) judge(m *member, run *effectRun, err error, company failure.Company, state failure.TxState) {
+func (t *effectSeries) judge(run *effectRun, err error, company failure.Company, state failure.TxState) effectResult {
 	facts, err := t.observe(run, err)
 	facts.Company, facts.Tx = company, state
+
 	// An excused timeout does not count as an attempt. observe has excused an effect that started late. A database that does not
 	// answer is the other excuse. That check can cost a ping, so it is made only if needed.
-	if !facts.Excused && t.store.server.timedOutInSilence(run.ctx, err) {
-		facts.Excused = true
-		t.databaseSilent = true // after the rollback, abandon then waits only briefly for that database
-	}
-	t.lostRace = t.lostRace || failure.LostRace(err)
+	silent := !facts.Excused && t.store.server.timedOutInSilence(run.ctx, err)
+	facts.Excused = facts.Excused || silent
+
+	result := effectResult{lostRace: failure.LostRace(err), databaseSilent: silent}
 	switch verdict := failure.Judge(facts); verdict {
-	case failure.Again:
-		m.retryInBatch()
+	case failure.Again: // without a result, the member joins the batch's second try
 	case failure.AgainAlone:
-		m.retryAlone(err)
+		result.fallbackReason = err
 	default:
-		err = verdict.Explain(err)
-		m.err = run.explain(err) // names HandlerTimeout if the effect has outlasted it
+		result.err = run.explain(verdict.Explain(err)) // names HandlerTimeout if the effect has outlasted it
+		result.keepsErr = true
 	}
+	return result
 }

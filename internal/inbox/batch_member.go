@@ -22,12 +22,15 @@ type member struct {
 	requests chan runRequest // from the transaction to the member's goroutine
 	finished chan struct{}   // closed when the result below is final
 
-	// These fields describe the current transaction. They are reset if the member runs again in another one.
-	keepsErr       bool   // err comes from the member's own effect, so it stays valid if the transaction fails
-	mayHaveWritten bool   // the effect has run, and no savepoint has undone it
-	queuedRows     *queue // the effect's queued rows, if the transaction has no savepoints
+	memberResult // of the latest transaction; the step that decides about the member sets it
 
-	// These fields are the result. The first line that applies says what becomes of the event:
+	fallsBack     bool // set by the scheduler at the end: the event has no result, and counts as single
+	resultIsFinal bool // set by a repair: an effect has ended the transaction, and this event must not run again
+}
+
+// memberResult is what a transaction has made of a member.
+type memberResult struct {
+	// The first line that applies says what becomes of the event:
 	//
 	//	outcome or err is set    Batch.Once returns it.
 	//	fallbackReason is set    The event falls back to Store.Once.
@@ -36,18 +39,13 @@ type member struct {
 	err            error
 	fallbackReason error
 
-	fallsBack     bool // set by the scheduler at the end: the event has no result, and counts as single
-	resultIsFinal bool // set by a repair: an effect has ended the transaction, and this event must not run again
+	keepsErr       bool   // err comes from the member's own effect, so it stays valid if the transaction fails
+	mayHaveWritten bool   // the effect has run, and no savepoint has undone it, so a forbidden COMMIT may include its writes
+	queuedRows     *queue // the effect's queued rows, if the transaction has no savepoints
 }
 
 // hasResult reports whether Batch.Once has an outcome or an error to return for the member.
 func (m *member) hasResult() bool { return m.outcome != 0 || m.err != nil }
-
-// retryInBatch leaves a member whose effect has failed without a result, so that it joins the batch's second try.
-func (m *member) retryInBatch() { m.keepsErr = false }
-
-// retryAlone makes a member whose effect has failed fall back to Store.Once.
-func (m *member) retryAlone(reason error) { m.keepsErr, m.fallbackReason = false, reason }
 
 // runRequest asks a member for one run of its effect. Each request has its own channel for the result. The transaction may stop
 // waiting for a slow effect, and its late result must not answer the next request.
@@ -96,18 +94,17 @@ func (m *member) run(request runRequest, effect func(ctx context.Context, tx *sq
 
 // requestRun asks the member's goroutine to run the effect, and waits for the result. ctx is the transaction's context, and its end
 // stops the wait. If the member's own context has ended, the effect may not start at all.
-func (m *member) requestRun(ctx context.Context, request runRequest) error {
+func (m *member) requestRun(ctx context.Context, request runRequest) (started bool, err error) {
 	request.ended = make(chan error, 1)
 	select {
 	case m.requests <- request:
-		m.mayHaveWritten = true
 	case <-m.ctx.Done():
-		return infrastructure("batch", context.Cause(m.ctx))
+		return false, infrastructure("batch", context.Cause(m.ctx))
 	}
 	select {
 	case err := <-request.ended:
-		return err
+		return true, err
 	case <-ctx.Done():
-		return sql.ErrTxDone
+		return true, sql.ErrTxDone
 	}
 }

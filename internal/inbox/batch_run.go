@@ -61,14 +61,14 @@ func (r *runner) runShared(members []*member, savepoints bool) batchResult {
 		r.unshared.Store(true)
 	}
 	if errors.Is(txErr, errSpoilt) {
-		return batchResult{spoilt: true, lostRace: t.effects.lostRace}
+		return batchResult{spoilt: true, lostRace: t.lostRace(txErr)}
 	}
 	for _, m := range members {
 		if m.fallbackReason == nil {
 			m.fallbackReason = txErr
 		}
 	}
-	return batchResult{lostRace: t.effects.lostRace, quick: t.effects.quick}
+	return batchResult{lostRace: t.lostRace(txErr), quick: t.series.quick}
 }
 
 // cautious counts one more transaction, and reports whether it must use savepoints.

@@ -42,9 +42,11 @@ type sharedTx struct {
 	effectTx
 	rows    inboxRows
 	effects effectSeries
-	keys    *takenKeys // the keys whose next events become due; nil unless the members have waited in the inbox
+	series  seriesResult // what the effects have done; commitOrAbandon keeps it
+	keys    *takenKeys   // the keys whose next events become due; nil unless the members have waited in the inbox
 
 	queuedInsertBegun bool // insertQueued has begun to insert the effects' queued rows
+	insertLostRace    bool // that insert has lost a conflict with another transaction
 	committing        bool // COMMIT is being sent; until then, ErrOutcomeUnknown can only come from an effect's own transaction
 
 	// An effect must not commit or roll back the shared transaction. These fields are set if one has done so anyway.
@@ -77,9 +79,13 @@ func (t *sharedTx) run(members []*member) error {
 	if err == nil {
 		return nil
 	}
-	t.effects.lostRace = t.effects.lostRace || failure.LostRace(err)
 	t.resetResults(members, err)
 	return err
+}
+
+// lostRace reports whether any statement has lost a conflict with another transaction. txErr is the result of run.
+func (t *sharedTx) lostRace(txErr error) bool {
+	return t.series.lostRace || t.insertLostRace || failure.LostRace(txErr)
 }
 
 // resetResults takes back the members' results after the transaction has failed with txErr. Only the error of a member's own effect
@@ -118,8 +124,8 @@ func (t *sharedTx) runSteps(members []*member) error {
 		return infrastructure("batch: take events", context.Canceled)
 	}
 	t.extend(t.limits.IdleTimeout) // from here on, only this time limit cancels the transaction
-	err = t.effects.apply(taken, t.rows.startLimit)
-	return t.commitOrAbandon(taken, err)
+	series, err := t.effects.apply(taken, t.rows.startLimit)
+	return t.commitOrAbandon(taken, series, err)
 }
 
 // take writes the members' inbox rows, and returns the members that got one. The members are all new, or all parked.
@@ -135,7 +141,8 @@ func (t *sharedTx) take(members []*member) (taken []*member, err error) {
 func (t *sharedTx) releaseAfterwards() { t.keys.releaseAfter(&t.effectTx, t.endedByEffect) }
 
 // commitOrAbandon ends the transaction after its effects. It commits unless err, the result of running them, is set.
-func (t *sharedTx) commitOrAbandon(taken []*member, err error) error {
+func (t *sharedTx) commitOrAbandon(taken []*member, series seriesResult, err error) error {
+	t.series = series
 	t.pgxConn.Release() // no effect may reach the pgx connection any more
 	if err == nil {
 		err = t.commit(taken)
@@ -238,8 +245,8 @@ func (t *sharedTx) insertQueued() error {
 	ctx, cancel := context.WithTimeout(t.ctx, insertTime)
 	defer cancel()
 	t.queuedInsertBegun = true
-	if err := insertQueued(ctx, t.tx, t.effects.queues); err != nil {
-		t.effects.lostRace = failure.LostRace(err)
+	if err := insertQueued(ctx, t.tx, t.series.queues); err != nil {
+		t.insertLostRace = failure.LostRace(err)
 		return errSpoilt
 	}
 	t.extend(0) // only the time for the commit remains
@@ -255,8 +262,8 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 		return cause
 	}
 	signs := endSigns{
-		committed: t.committedByEffect, leftTx: t.sessionLeftTx || t.effects.savepointGone, noTxAtRollback: state == failure.Escaped,
-		hasCulprit: t.effects.culprit != nil, cancelled: t.ctx.Err() != nil, queuedInsertBegun: t.queuedInsertBegun,
+		committed: t.committedByEffect, leftTx: t.sessionLeftTx || t.series.savepointGone, noTxAtRollback: state == failure.Escaped,
+		hasCulprit: t.series.culprit != nil, cancelled: t.ctx.Err() != nil, queuedInsertBegun: t.queuedInsertBegun,
 	}
 
 	// Look for a commit in any case, because an effect may have committed and then begun another transaction. A database that is only
@@ -264,7 +271,7 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 	limit := postgres.SettleTimeout
 	stopped := func(m *member) bool { return errors.Is(m.ctx.Err(), context.Canceled) }
 	lostInShutdown := state == failure.Lost && slices.ContainsFunc(taken, stopped)
-	if !signs.accuseAnEffect() && (t.effects.databaseSilent || signs.cancelled || lostInShutdown) {
+	if !signs.accuseAnEffect() && (t.series.databaseSilent || signs.cancelled || lostInShutdown) {
 		limit = answerTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -276,7 +283,7 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 	if end == rolledBack {
 		return cause
 	}
-	repair{rows: &t.rows, taken: taken, culprit: t.effects.culprit}.run(end, lookupErr)
+	repair{rows: &t.rows, taken: taken, culprit: t.series.culprit}.run(end, lookupErr)
 	t.endedByEffect = true // the Batch shares no more transactions after this
 	return infrastructure("batch", errEnded)
 }

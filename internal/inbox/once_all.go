@@ -69,9 +69,9 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	}
 	t.extend(limits.IdleTimeout) // from here on, only this time limit cancels the transaction
 	defer t.releaseAfterwards()  // makes the next event of each key due, if the transaction itself could not
-	done, err := t.effects.applyAsOne(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) })
+	series, done, err := t.effects.applyAsOne(taken, func(ctx context.Context, tx *sql.Tx) error { return effect(ctx, tx, fresh) })
 	defer done()
-	if err := t.commitOrAbandon(taken, err); err != nil { // it also commits the records of duplicates
+	if err := t.commitOrAbandon(taken, series, err); err != nil { // it also commits the records of duplicates
 		return nil, err
 	}
 	return outcomes, nil
