@@ -39,8 +39,7 @@ type nackRule struct {
 func (r *nackRule) errorForCore(d *delivery.Delivery, err error, setAside bool) error {
 	isRetriedAndParked := r.parks && !setAside
 	switch {
-	case errors.Is(err, failure.ErrLateSuccess) && !setAside: // the handler may only be slow, and another attempt would double its effects
-		d.EndRound()
+	case endsRound(err, setAside):
 		return fmt.Errorf("%w. Nothing was rolled back, so look for the event's effects before you replay it", err)
 	case event.IsPermanent(err), delivery.IsStop(d.Context(), err), isRetriedAndParked:
 		return err
@@ -50,6 +49,11 @@ func (r *nackRule) errorForCore(d *delivery.Delivery, err error, setAside bool) 
 		return event.Permanent(errors.New(delivery.Describe(err)))
 	}
 	return nil
+}
+
+// endsRound reports whether the handler has succeeded too late. It may only be slow, and another attempt would duplicate its effects.
+func endsRound(err error, setAside bool) bool {
+	return errors.Is(err, failure.ErrLateSuccess) && !setAside
 }
 
 // passOn nacks the subscriber's message, which uses up no attempt. From time to time, it logs that the event keeps failing.

@@ -210,7 +210,7 @@ func (v *visit) runHandler() (setAside bool, err error) {
 // failed ends an attempt whose handler has failed with err. Either the core deals with the failure, or the subscriber gets the nack.
 func (v *visit) failed(err error, setAside bool) (delivery.Result, error) {
 	if forCore := v.subscription.nacks.errorForCore(&v.d, err, setAside); forCore != nil {
-		return delivery.Result{}, forCore
+		return delivery.Result{EndsRound: endsRound(err, setAside)}, forCore
 	}
 	v.nacked = true
 	v.subscription.nacks.passOn(&v.d, err)
