@@ -20,11 +20,11 @@ var replayRunsSQL string
 
 // awaitReplay waits while a replay blocks the event's key, if the event must keep its place. failed is the error of its round. Call it
 // before the event is settled, which then finds the key free.
-func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
+func (s *Settler) awaitReplay(d *Delivery, failed error) error {
 	if !s.rules.AwaitsReplays || !errors.Is(failed, inbox.ErrBlocked) {
 		return nil
 	}
-	d.pass.suspend() // the crash guard may have to run the replayed event alone
+	d.suspendAdmission() // the crash guard may have to run the replayed event alone
 	wait := s.waits.Wait(d.ForHealth())
 	defer wait.End()
 	untilStop, cancel := untilStopping(d.ctx, d.Stop)
@@ -41,8 +41,7 @@ func (s *Settler) awaitReplay(d *Delivery, failed error) (err error) {
 			return ErrStopping
 		}
 	}
-	d.pass, err = s.admit(d)
-	return err
+	return s.admitAgain(d)
 }
 
 func (s *Settler) replayRuns(d *Delivery) (runs bool, err error) {

@@ -6,6 +6,7 @@ package delivery
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -14,15 +15,28 @@ import (
 
 // progress is the part of a Delivery that outer steps tell inner ones.
 type progress struct {
-	failures    int            // the attempts that have failed and count
-	parkable    bool           // a Settler can park the event
-	parkLimited bool           // that Settler's Park has For or MaxRounds
-	roundSize   roundSize      // that Settler's choice for this round
-	admittedFor string         // the consumer for which a Settler with a database has admitted the delivery
-	trace       *recording     // nil unless a Tracer records the delivery
-	unlogged    *unloggedPanic // keeps an attempt's panic until its stack is logged; nil without a Settler
+	round               // Settler.runRounds sets it; the zero value without a Settler
+	admitted            // Settler.admit sets it
+	failures int        // Retry.Run counts the attempts that have failed and count
+	trace    *recording // Trace.Run or a slice sets it, if a Tracer records the delivery
+}
 
-	lastPublished *atomic.Int64 // counts the events that the handler's latest run has published; nil without a Settler
+// round is what a Settler tells the attempts of one round.
+type round struct {
+	parkable    bool // the Settler can park the event
+	parkLimited bool // its Park has For or MaxRounds
+	roundSize   roundSize
+	roundBegan  time.Time
+
+	// Through these, the attempts report what an error cannot carry through a user's middleware.
+	unlogged      *unloggedPanic // keeps an attempt's panic until its stack is logged
+	lastPublished *atomic.Int64  // counts the events that the handler's latest run has published
+}
+
+// admitted says how Settlers have admitted a delivery.
+type admitted struct {
+	admittedFor string // the consumer for which a Settler with a database has admitted it
+	alone       bool   // it holds the whole processGate, so a Settler further in must not wait for that
 }
 
 // AttemptNumber returns the number of the running attempt in its round, from 1.
@@ -57,6 +71,9 @@ func Next(h message.HandlerFunc) Step {
 		return guard.Safe(err) // a user's error may panic in its own methods
 	}
 }
+
+// dropProduced forgets the messages that Next has kept of a failed attempt, because they must not be published.
+func (d *Delivery) dropProduced() { d.Produced = nil }
 
 // progressKey finds the innermost progressContext.
 type progressKey struct{}

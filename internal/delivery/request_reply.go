@@ -119,6 +119,15 @@ func (r *effectRun) withReply(ctx context.Context, tx *sql.Tx, msg *message.Mess
 	return nil, (*send)(ctx)
 }
 
+// pendingReply is the error reply that a delivery has yet to send.
+type pendingReply struct {
+	awaitsRound bool                        // a Consumer makes the attempts, and sends the reply if all of them fail
+	send        func(context.Context) error // nil without a reply
+}
+
+// holdErrorReplies makes the error replies of the round that begins wait for sendErrorReply.
+func (d *Delivery) holdErrorReplies() { d.reply = pendingReply{awaitsRound: true} }
+
 // leaveErrorReply takes the error reply of an attempt that has rolled back with err. An outage or a stop is not the command's fault, so its
 // caller gets the reply of a later attempt instead. Without a Consumer, no round is known, so the reply is sent at once.
 func (r *effectRun) leaveErrorReply(ctx context.Context, err error) {
@@ -126,19 +135,19 @@ func (r *effectRun) leaveErrorReply(ctx context.Context, err error) {
 	if send == nil || !r.replies.failed || err == nil || failure.IsInfrastructure(err) || IsStop(ctx, err) {
 		return
 	}
-	d.errorReply = *send
-	if !d.inRound {
+	d.reply.send = *send
+	if !d.reply.awaitsRound {
 		r.effect.sendErrorReply(ctx, d)
 	}
 }
 
 // sendErrorReply commits the reply that leaveErrorReply has left, if any. The transaction has ended, so it needs no second connection.
 func (f *Effect) sendErrorReply(ctx context.Context, d *Delivery) {
-	send := d.errorReply
+	send := d.reply.send
 	if send == nil {
 		return
 	}
-	d.errorReply = nil
+	d.reply.send = nil
 	if err := send(txcontext.Without(ctx)); err != nil {
 		f.Logger.Error("The error reply of a command cannot be published", err, logFields(d.event, nil))
 	}
