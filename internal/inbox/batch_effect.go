@@ -148,7 +148,7 @@ func (t *effectSeries) applyAsOne(
 // that the transaction cannot commit. The effectResult is valid then too.
 func (t *effectSeries) runEffect(m *member, behindOthers bool) (result effectResult, err error) {
 	run := t.newRun(m.ctx, &m.event, m.budget)
-	defer func() { run.done() }() // insertRowsOf replaces run.done
+	defer run.end()
 
 	started, returned := m.requestRun(t.ctx, runRequest{ctx: &run.watch, tx: t.tx})
 	queued, failed := t.afterEffect(run, returned)
@@ -249,7 +249,7 @@ func (t *effectSeries) judge(run *effectRun, err error, company failure.Company,
 
 	// An excused timeout does not count as an attempt. observe has excused an effect that started late. A database that does not
 	// answer is the other excuse. That check can cost a ping, so it is made only if needed.
-	silent := !facts.Excused && t.store.server.timedOutInSilence(run.ctx, err)
+	silent := !facts.Excused && t.store.server.timedOutInSilence(run.lastContext(), err)
 	facts.Excused = facts.Excused || silent
 
 	result := effectResult{lostRace: failure.LostRace(err), databaseSilent: silent}

@@ -57,7 +57,7 @@ func (r *runner) runShared(members []*member, savepoints bool) batchResult {
 	}
 	t := newSharedTx(r.store, r.limits, savepoints)
 	txErr := t.run(members)
-	if t.endedByEffect { // a handler that commits or rolls back by itself endangers every event that shares its transaction
+	if t.endedByEffect() { // a handler that commits or rolls back by itself endangers every event that shares its transaction
 		r.unshared.Store(true)
 	}
 	if errors.Is(txErr, errSpoilt) {

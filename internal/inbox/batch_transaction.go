@@ -52,7 +52,7 @@ type sharedTx struct {
 	// An effect must not commit or roll back the shared transaction. These fields are set if one has done so anyway.
 	sessionLeftTx     bool // check has found neither the transaction's id nor its commit
 	committedByEffect bool // check has found an effect's own COMMIT; the remaining steps run outside the transaction
-	endedByEffect     bool // check or abandon has found or suspects an effect's own COMMIT or ROLLBACK, so writes may be permanent
+	repaired          bool // abandon has found or suspects an effect's own COMMIT or ROLLBACK
 }
 
 func newSharedTx(store *Store, limits Limits, savepoints bool) *sharedTx {
@@ -82,6 +82,9 @@ func (t *sharedTx) run(members []*member) error {
 	t.resetResults(members, err)
 	return err
 }
+
+// endedByEffect reports whether an effect has or may have ended the transaction, so that writes may be permanent.
+func (t *sharedTx) endedByEffect() bool { return t.committedByEffect || t.repaired }
 
 // lostRace reports whether any statement has lost a conflict with another transaction. txErr is the result of run.
 func (t *sharedTx) lostRace(txErr error) bool {
@@ -138,7 +141,7 @@ func (t *sharedTx) take(members []*member) (taken []*member, err error) {
 }
 
 // releaseAfterwards releases the keys of parked members, if the transaction itself could not.
-func (t *sharedTx) releaseAfterwards() { t.keys.releaseAfter(&t.effectTx, t.endedByEffect) }
+func (t *sharedTx) releaseAfterwards() { t.keys.releaseAfter(&t.effectTx, t.endedByEffect()) }
 
 // commitOrAbandon ends the transaction after its effects. It commits unless err, the result of running them, is set.
 func (t *sharedTx) commitOrAbandon(taken []*member, series seriesResult, err error) error {
@@ -172,7 +175,7 @@ func (t *sharedTx) commit(taken []*member) error {
 	if err := t.rows.remove(t.ctx, t.tx, taken, unhandled); err != nil {
 		return infrastructure("batch: give events back", err)
 	}
-	if err := t.keys.releaseIn(&t.effectTx, t.endedByEffect); err != nil {
+	if err := t.keys.releaseIn(&t.effectTx, t.endedByEffect()); err != nil {
 		return infrastructure("batch: release followers", err)
 	}
 	// Check the context first. Once Commit has been called, its error does not tell whether COMMIT was sent.
@@ -230,7 +233,7 @@ func (t *sharedTx) continueAfterCommit(taken []*member) error {
 		t.sessionLeftTx = true
 		return infrastructure("batch: check transaction", errors.Join(errEnded, err))
 	}
-	t.committedByEffect, t.endedByEffect = true, true
+	t.committedByEffect = true
 	for _, m := range taken {
 		if m.mayHaveWritten {
 			t.store.reportCommit(&m.event)
@@ -284,7 +287,7 @@ func (t *sharedTx) abandon(taken []*member, cause error) error {
 		return cause
 	}
 	repair{rows: &t.rows, taken: taken, culprit: t.series.culprit}.run(end, lookupErr)
-	t.endedByEffect = true // the Batch shares no more transactions after this
+	t.repaired = true
 	return infrastructure("batch", errEnded)
 }
 

@@ -28,7 +28,7 @@ type effectTx struct {
 	ctx    context.Context //nolint:containedctx // the transaction's own; ends with it
 	cancel context.CancelFunc
 	// lifetime calls cancel when the transaction has taken too long. At first it limits the time to begin and to take the events, if
-	// the consumer has asked for that (admission.Terms.BeginTimeout). From the first effect on, extend sets it.
+	// the consumer has asked for that (admission.Terms.BeginTimeout). From the first effect on, extend renews it.
 	lifetime *time.Timer
 	// opening is the first statement, which a pgx pool sends together with BEGIN. It may be nil.
 	opening *postgres.Opening
@@ -60,7 +60,7 @@ func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
 		return err
 	}
 	if terms.BeginTimeout > 0 {
-		t.lifetime = time.AfterFunc(terms.BeginTimeout, t.cancel)
+		t.cancelAfter(terms.BeginTimeout)
 	}
 	ctx := t.ctx
 	if t.opening != nil {
@@ -128,8 +128,10 @@ func (t *effectTx) end() {
 }
 
 // extend lets the transaction live for d from now, plus the time for a commit. After that, it is cancelled.
-func (t *effectTx) extend(d time.Duration) {
-	d += postgres.SettleTimeout
+func (t *effectTx) extend(d time.Duration) { t.cancelAfter(d + postgres.SettleTimeout) }
+
+// cancelAfter replaces the transaction's time limit.
+func (t *effectTx) cancelAfter(d time.Duration) {
 	if t.lifetime == nil {
 		t.lifetime = time.AfterFunc(d, t.cancel)
 	} else {
@@ -146,10 +148,14 @@ type effectRun struct {
 	// The effect's context has four layers. From the inside: scope adds the transaction, ack notices the handler's own ack, ctx adds the
 	// time limit, and watch is what the effect gets.
 	watch postgres.PoolWatch // notices if the time ran out while the effect waited for a second connection
-	ctx   context.Context    //nolint:containedctx // after the effect, insertRowsOf replaces it with its own
+	ctx   context.Context    //nolint:containedctx // the effect's time limit
 	done  context.CancelFunc // ends ctx
 	ack   ackWatch
 	scope txcontext.Scope // gives the effect its transaction
+
+	// insertRowsOf sets these, because the insert of the queued rows has a time limit of its own.
+	insertCtx  context.Context //nolint:containedctx // nil unless that insert has begun
+	insertDone context.CancelFunc
 
 	queuedRows queue         // the rows of event.QueueInsert
 	savepoints atomic.Uint64 // numbers the savepoints that the effect sets through pgx
@@ -164,7 +170,7 @@ type effectRun struct {
 }
 
 // newRun prepares one run of an effect. budget is the time that the effect had before it waited for a connection or a batch. Call
-// the run's done afterwards.
+// the run's end afterwards.
 func (t *effectTx) newRun(ctx context.Context, e *Event, budget time.Duration) *effectRun {
 	t.extend(max(budget, t.limits.IdleTimeout))
 	run := &effectRun{caller: ctx, allowed: t.limits.budgetLeft(ctx), event: e}
@@ -214,7 +220,7 @@ func (t *effectTx) afterEffect(run *effectRun, result error) (queued bool, err e
 // so that its timeout does not count. observe also returns err, with advice added if the effect timed out while it waited for a
 // connection.
 func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
-	ended := run.ctx.Err()
+	ended := run.lastContext().Err()
 	f := failure.Facts{
 		Error: failure.KindOf(err), Excused: run.startedLate,
 		TimedOut: errors.Is(ended, context.DeadlineExceeded), Stopped: errors.Is(ended, context.Canceled),
@@ -222,6 +228,22 @@ func (t *effectTx) observe(run *effectRun, err error) (failure.Facts, error) {
 	// Starved means that the effect timed out while it waited for a second connection, which other effects held.
 	f.Starved, err = t.slot.noteStarvation(&run.watch, err, run.allowed)
 	return f, err
+}
+
+// lastContext returns the context of the run's last step: the effect, or the insert of its rows. A failure comes from that step.
+func (r *effectRun) lastContext() context.Context {
+	if r.insertCtx != nil {
+		return r.insertCtx
+	}
+	return r.ctx
+}
+
+// end ends the run's contexts.
+func (r *effectRun) end() {
+	r.done()
+	if r.insertDone != nil {
+		r.insertDone()
+	}
 }
 
 // overran reports whether HandlerTimeout has passed.
@@ -244,6 +266,6 @@ func (t *effectTx) insertRowsOf(run *effectRun) error {
 	}
 	t.extend(limit)
 	run.done()
-	run.ctx, run.done = context.WithTimeout(t.ctx, limit)
-	return insertQueued(run.ctx, t.tx, []*queue{&run.queuedRows})
+	run.insertCtx, run.insertDone = context.WithTimeout(t.ctx, limit)
+	return insertQueued(run.insertCtx, t.tx, []*queue{&run.queuedRows})
 }

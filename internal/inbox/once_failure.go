@@ -45,7 +45,7 @@ type evidence struct {
 // ever.
 func (t *soleTx) failed(run *effectRun, err error) error {
 	const rollsBack = true
-	stop := t.hurryAfter(run.ctx, rollsBack) // a database that does not answer must not delay the retry
+	stop := t.hurryAfter(run.lastContext(), rollsBack) // a database that does not answer must not delay the retry
 	defer stop()
 	f, err := t.observe(run, err)
 	state, confirmedOpen := failure.Usable, false
@@ -57,10 +57,10 @@ func (t *soleTx) failed(run *effectRun, err error) error {
 	// If the connection is gone, find out whether the database is at fault. A permanent error counts in either case.
 	databaseSilent := false
 	if f.Tx == failure.Lost && f.Error != failure.Permanent {
-		databaseSilent = t.store.server.timedOutInSilence(run.ctx, err)
+		databaseSilent = t.store.server.timedOutInSilence(run.lastContext(), err)
 		f.Excused = f.Excused || databaseSilent       // an excused timeout does not count as an attempt
 		declaredOutage := f.Error == failure.Declared // the error wraps ErrInfrastructure, so no ping is needed
-		f.Answers = !declaredOutage && t.store.server.answers(run.ctx)
+		f.Answers = !declaredOutage && t.store.server.answers(run.lastContext())
 	}
 	return t.judge(evidence{Facts: f, err: err, confirmedOpen: confirmedOpen, databaseSilent: databaseSilent})
 }

@@ -103,7 +103,7 @@ func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
 func (t *soleTx) apply(ctx context.Context, budget time.Duration, effect func(ctx context.Context, tx *sql.Tx) error) error {
 	originalBudget := max(budget, t.event.budget) // the event may have waited in a Batch before
 	run := t.newRun(ctx, t.event, originalBudget)
-	defer func() { run.done() }() // insertRowsOf replaces run.done
+	defer run.end()
 	left, err := t.call(ctx, run, effect)
 	if err == nil && left.queuedRows && !left.closedConnection {
 		err = t.insertRowsOf(run)
