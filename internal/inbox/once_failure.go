@@ -128,8 +128,8 @@ func (t *soleTx) notReleased(err error) error {
 	case postgres.State(err) == "": // no SQLSTATE, so the driver has refused the statement: assume that rows are still open
 		f.Tx = failure.Busy
 	case f.Error == failure.Plain:
-		// The server has refused the inbox's own statement. The effect's settings may be the cause, but missing rights may be too. So
-		// the failure is not counted against the event.
+		// The server has refused the inbox's own statement. The effect's settings may be the cause, but missing privileges may be too.
+		// So the failure is not counted against the event.
 		f.Error = failure.Refused
 		fallthrough
 	default:
