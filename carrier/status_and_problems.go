@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -55,9 +55,9 @@ func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) 
 	if err := postgres.ValidateSchema(schema); err != nil {
 		return Status{}, fmt.Errorf("carrier: status: %w", err)
 	}
-	f, err := carriers.ReadFacts(ctx, db, schema, "", "")
+	f, err := replication.ReadFacts(ctx, db, schema, "", "")
 	var standstillMS int64
-	if err == nil && f.Carries() && f.SlotState == carriers.SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
+	if err == nil && f.Carries() && f.SlotState == replication.SlotActive && f.ReceiptsBy != "" { // only receipts show which events wait
 		err = postgres.QueryRow(ctx, db, postgres.Statement(standstillSQL, schema)).Scan(&standstillMS)
 	}
 	if err != nil {
@@ -71,14 +71,14 @@ func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) 
 }
 
 // problems lists what a person should fix. standstill is how long nothing has arrived while events wait.
-func problems(f carriers.Facts, standstill time.Duration) []Problem {
+func problems(f replication.Facts, standstill time.Duration) []Problem {
 	problems := []Problem{}
 	add := func(part string, found bool, format string, args ...any) {
 		if found {
 			problems = append(problems, Problem{part, fmt.Sprintf(format, args...)})
 		}
 	}
-	if f.Carrier == carriers.Relay {
+	if f.Carrier == replication.Relay {
 		add("publication", f.Published && f.Publication == f.RecordedPublication,
 			"publication %s has the outbox, so a connector would send beside the relays. Run: millrace carrier switch relay", f.Publication)
 		add("slot", f.SlotLeft(),
@@ -91,14 +91,14 @@ func problems(f carriers.Facts, standstill time.Duration) []Problem {
 	add("publication", f.Filtered, "publication %s leaves out rows or columns of the outbox. %s", f.Publication, remedy)
 	add("publication", f.PublicationExists && !f.InsertsOnly, "%s", f.NeedsInsertsOnly())
 	add("slot", !f.SlotWorks(), "slot %s is missing or has lost its WAL, so no event is sent. Stop the connector. %s", f.Slot, remedy)
-	add("slot", f.SlotWorks() && f.SlotState == carriers.SlotIdle,
+	add("slot", f.SlotWorks() && f.SlotState == replication.SlotIdle,
 		"no connector reads slot %s, so events wait and it holds %d bytes of WAL. Start the connector, or read its log. "+
-			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, carriers.DeleteOffsets)
+			"After a switch, a restore or a failover, first %s", f.Slot, f.SlotLagBytes, replication.DeleteOffsets)
 	add("slot", standstill > maxStandstill,
 		"a connector reads slot %s, but the slot does not move: events wait, and none has arrived for %s. "+
 			"After a restore or a failover, stop the connector now, %s, and start it. Otherwise read its log, and check the standbys",
-		f.Slot, standstill.Round(time.Second), carriers.DeleteOffsets)
-	add("slot", f.SlotWorks() && f.SlotState == carriers.SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
+		f.Slot, standstill.Round(time.Second), replication.DeleteOffsets)
+	add("slot", f.SlotWorks() && f.SlotState == replication.SlotActive && f.SlotLagBytes > maxSlotLag && standstill <= maxStandstill,
 		"a connector reads slot %s, but the slot holds %d bytes of WAL. Check the connector's heartbeat, and read its log", f.Slot, f.SlotLagBytes)
 	add("receipts", f.ReceiptsBy == "", "no process reads the receipts or fires the timers. Start your pipeline, or: millrace run")
 	add("events", f.Lost > 0 && !f.Carries(), "events that never arrived: %d. The switch sends them in order, so do not repair them", f.Lost)

@@ -5,13 +5,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 )
 
 // A connector without a heartbeat stays connected and confirms nothing while the outbox is quiet.
 func TestActiveSlotThatHoldsMuchWALIsAProblem(t *testing.T) {
 	t.Parallel()
-	f := carriers.Facts{Carrier: carriers.Debezium, Published: true, SlotState: carriers.SlotActive, ReceiptsBy: "shop", WALLevel: "logical"}
+	f := replication.Facts{Carrier: replication.Debezium, Published: true, SlotState: replication.SlotActive, ReceiptsBy: "shop", WALLevel: "logical"}
 	require.Empty(t, problems(f, 0))
 	f.SlotLagBytes = 2 << 30
 	require.Len(t, problems(f, 0), 1)

@@ -3,6 +3,7 @@ package config
 import (
 	"regexp"
 
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
@@ -33,7 +34,7 @@ func networks(value any) string {
 // problems checks the console's settings against each other.
 func (c Console) problems() []Problem {
 	switch {
-	case c.Password == "" && c.ViewerPassword == "" && c.UserHeader == "" && !c.ReadOnly && !usertext.Loopback(c.Listen):
+	case c.Password == "" && c.ViewerPassword == "" && c.UserHeader == "" && !c.ReadOnly && !connstring.Loopback(c.Listen):
 		return []Problem{{Key: "console.listen", Remedy: "other machines can reach this address: set MILLRACE_CONSOLE_PASSWORD"}}
 	case c.Password != "" && c.Password == c.ViewerPassword:
 		return []Problem{{Key: "console.viewer_password", Remedy: "use another password than console.password, or viewers are operators"}}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
@@ -221,7 +222,7 @@ func unknownKey(name string) string {
 	}
 	best, distance := "", 4
 	for _, k := range keys {
-		if d := usertext.Mistakes(plain(name), plain(k.name)); d < distance {
+		if d := suggest.Mistakes(plain(name), plain(k.name)); d < distance {
 			best, distance = k.name, d
 		}
 	}

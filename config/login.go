@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
@@ -55,7 +56,7 @@ func checkLogin(s SASL, wrong func(key, remedy string)) {
 // checkClearText applies the rule of kafka.Connection.AllowClearText before anything connects.
 func checkClearText(k Kafka, wrong func(key, remedy string)) {
 	sendsSecret := k.SASL.Mechanism == "PLAIN" || k.SASL.Mechanism == "OAUTHBEARER"
-	isRemote := func(broker string) bool { return !usertext.Loopback(broker) }
+	isRemote := func(broker string) bool { return !connstring.Loopback(broker) }
 	if sendsSecret && !k.TLS.Enabled && !k.AllowClearText && slices.ContainsFunc(k.Brokers, isRemote) {
 		wrong("kafka.tls.enabled", "set it to true, or "+k.SASL.Mechanism+" sends its secret in clear text; if the network is safe, set kafka.allow_clear_text")
 	}
@@ -71,7 +72,7 @@ func tokenURL(value any) string {
 		return "write an address such as https://login.example.com/oauth2/token"
 	case u.User != nil, u.Query().Has("client_secret"): // this setting is printed
 		return "give the client's id and secret as kafka.sasl.username and kafka.sasl.password"
-	case u.Scheme == "https", u.Scheme == "http" && usertext.Loopback(u.Host):
+	case u.Scheme == "https", u.Scheme == "http" && connstring.Loopback(u.Host):
 		return ""
 	}
 	return "use https, because the request carries the client's secret"

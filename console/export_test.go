@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
-// ShellWord is usertext.ShellWord.
-var ShellWord = usertext.ShellWord
+// ShellWord is suggest.ShellWord.
+var ShellWord = suggest.ShellWord
 
 // Routes returns the names of all routes.
 func Routes(h http.Handler) []string { return slices.Sorted(maps.Keys(h.(*console).routes)) }

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/admin/timers"
 	"github.com/millrace-go/millrace/internal/chores"
-	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
 func (c *console) cancelTimer(ctx context.Context, ch *change) error {

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/millrace-go/millrace/internal/admin/inspection"
-	"github.com/millrace-go/millrace/internal/status/timers"
+	"github.com/millrace-go/millrace/internal/admin/timers"
 )
 
 const maxSeries = 1000

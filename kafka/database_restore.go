@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/process/backoff"
 )
@@ -161,7 +161,7 @@ func (s *groupSubscription) resetCommand(partitions []int32) string {
 	}
 	connection := s.config.Connection
 	command := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server %s --group %s --topic %s:%s --reset-offsets --to-current --execute",
-		usertext.ShellWord(strings.Join(connection.addresses(), ",")), usertext.ShellWord(s.config.ConsumerGroup), s.topic, strings.Join(numbers, ","))
+		suggest.ShellWord(strings.Join(connection.addresses(), ",")), suggest.ShellWord(s.config.ConsumerGroup), s.topic, strings.Join(numbers, ","))
 	if connection.TLS != nil || connection.ReadTLS != nil || connection.mechanism() != nil {
 		command += " --command-config YOUR_LOGIN.properties"
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
@@ -83,7 +83,7 @@ func (c Connection) checkClearText(brokers ...string) error {
 		return nil
 	}
 	for _, broker := range brokers {
-		if !usertext.Loopback(broker) {
+		if !connstring.Loopback(broker) {
 			return fmt.Errorf("TLS: missing, so %s would send its secret to %s in clear text: set TLS, or AllowClearText if the network is safe", m.Name(), broker)
 		}
 	}

@@ -20,8 +20,8 @@ func TestAPageReadsEachReceiptOnce(t *testing.T) {
 		insert into millrace.outbox_receipt_batch (shard, bucket, positions, kafka_partitions, kafka_offsets, attempts, claim_version)
 		select shard, position >> 10, array[position], '{0}', array[position], '{1}', 1 from millrace.outbox`)
 	for file, arguments := range map[string]string{
-		"sql/refill_scan.sql":             `pg_current_snapshot()::text, -1, 0, 1500, 'orders', null, null, null, false, 'billing', null, null`,
-		"internal/successor/sql/page.sql": `'orders', 0, 0, 2000, 1500`,
+		"../admin/sql/refill_scan.sql":                      `pg_current_snapshot()::text, -1, 0, 1500, 'orders', null, null, null, false, 'billing', null, null`,
+		"../internal/reconciliation/successor/sql/page.sql": `'orders', 0, 0, 2000, 1500`,
 	} {
 		statement, err := os.ReadFile(file)
 		require.NoError(t, err)

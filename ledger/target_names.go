@@ -8,7 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 //go:embed sql/target_names.sql
@@ -36,9 +36,9 @@ func (r *run) checkTargets(ctx context.Context) error {
 			r.logger.Error("Warning: a target checks nothing", err, watermill.LogFields{"target": t.Name()})
 		}
 		if !slices.Contains(known.Consumers, t.Consumer()) {
-			warn("consumer", t.Consumer(), usertext.Nearest(t.Consumer(), known.Consumers))
+			warn("consumer", t.Consumer(), suggest.Nearest(t.Consumer(), known.Consumers))
 		}
-		if similar := usertext.Nearest(t.AggregateType(), known.Types); similar != "" && !slices.Contains(known.Types, t.AggregateType()) {
+		if similar := suggest.Nearest(t.AggregateType(), known.Types); similar != "" && !slices.Contains(known.Types, t.AggregateType()) {
 			warn("aggregate type", t.AggregateType(), similar)
 		}
 	}

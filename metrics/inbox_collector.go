@@ -15,9 +15,9 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/status/calls"
 	groups "github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/status/scrape"
+	"github.com/millrace-go/millrace/internal/status/unfinished"
 )
 
 // InboxConfig configures an InboxCollector. The zero value is ready for use.
@@ -200,7 +200,7 @@ func (c *InboxCollector) collectAside(ctx context.Context, gauge scrape.Gauge) e
 }
 
 func (c *InboxCollector) collectCalls(ctx context.Context, gauge scrape.Gauge) error {
-	totals, err := calls.Count(ctx, c.db, c.config.Schema, c.config.MaxConsumers)
+	totals, err := unfinished.CountCalls(ctx, c.db, c.config.Schema, c.config.MaxConsumers)
 	for _, t := range totals {
 		gauge(c.calls, float64(t.Calls), t.Consumer)
 	}

@@ -71,6 +71,7 @@ func asPGX(c txcontext.Tx) (pgx.Tx, error) {
 	case c.Conn == nil:
 		return nil, fmt.Errorf("%w: give the consumer a *sql.DB from pgxtx.OpenDB, or begin with pgxtx.Join", errNotPGX)
 	}
+	selfTest(nil)
 	t := &handlerTx{Tx: closedTx, inbox: c}
 	if err := t.use(func(conn *pgx.Conn) error { t.conn = conn; return nil }); err != nil {
 		return nil, err

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/commandconn"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
@@ -216,7 +217,7 @@ func TestALoginSkipsASilentHostAndWaitsForASlowOne(t *testing.T) {
 		require.NoError(t, err)
 		for driver, db := range map[string]*sql.DB{
 			"pool": postgres.OpenOn(pool), "pgx": single, "lib/pq": sql.OpenDB(postgres.Connector{Address: c.address}),
-			"command": sql.OpenDB(postgres.CommandConnector{Address: c.address}),
+			"command": sql.OpenDB(commandconn.Connector{Address: c.address}),
 		} {
 			logins.Go(func() {
 				defer db.Close()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/switchover"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -134,7 +134,7 @@ func TestEventsOfTheLogWaitOnlyForItsConsumers(t *testing.T) {
 func TestDebeziumIsRefusedOnPostgres(t *testing.T) {
 	t.Parallel()
 	db, _, config := onPostgres(t)
-	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: carriers.Debezium, Kafka: config.Kafka}, by)
+	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: replication.Debezium, Kafka: config.Kafka}, by)
 	require.ErrorIs(t, err, switchover.ErrObstacles)
 	require.ErrorContains(t, err, "millrace broker switch kafka")
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/internal/tools/service/supervision"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
@@ -32,14 +32,14 @@ const (
 func TestRealDebeziumKeepsOrderThroughSwitchesRestoreAndFailover(t *testing.T) {
 	p := newPlatform(t)
 	p.arrive("the relay")
-	p.switchTo(carriers.Debezium)
+	p.switchTo(replication.Debezium)
 	p.startWorker()
 	p.arrive("Debezium")
 
 	p.stopConnector()
-	p.switchTo(carriers.Relay)
+	p.switchTo(replication.Relay)
 	p.arrive("the relay again")
-	p.switchTo(carriers.Debezium)
+	p.switchTo(replication.Debezium)
 	p.writeNext()
 	p.failsWithItsOffsets()
 	p.startWithoutOffsets()
@@ -49,15 +49,15 @@ func TestRealDebeziumKeepsOrderThroughSwitchesRestoreAndFailover(t *testing.T) {
 	p.replaceData(func(data string) { require.NoError(t, os.RemoveAll(filepath.Join(data, "pg_replslot", p.name))) })
 	p.writeNext()
 	p.failsWithItsOffsets()
-	require.Equal(t, carriers.SlotNone, p.status().SlotState)
-	require.True(t, p.switchTo(carriers.Debezium).Changed)
+	require.Equal(t, replication.SlotNone, p.status().SlotState)
+	require.True(t, p.switchTo(replication.Debezium).Changed)
 	p.startWithoutOffsets()
 	p.arrive("a failover")
 
 	p.restoreDisk()
 	p.writeNext()
 	p.failsWithItsOffsets()
-	require.True(t, p.switchTo(carriers.Debezium).Changed)
+	require.True(t, p.switchTo(replication.Debezium).Changed)
 	p.startWithoutOffsets()
 	p.arrive("a restore")
 
@@ -122,7 +122,7 @@ func (p *platform) await(what string, done func() bool) {
 func (p *platform) stopConnector() {
 	p.call(http.MethodPut, "stop", "")
 	p.await("the connector's stop", func() bool {
-		return strings.Contains(p.call(http.MethodGet, "status", ""), "STOPPED") && p.status().SlotState != carriers.SlotActive
+		return strings.Contains(p.call(http.MethodGet, "status", ""), "STOPPED") && p.status().SlotState != replication.SlotActive
 	})
 }
 
@@ -213,7 +213,7 @@ func (p *platform) nothingOvertakesALargeEvent() {
 	p.stopConnector()
 	p.limit(p.topic, 50_000)
 	p.await("the advice", func() bool {
-		return strings.Contains(p.switchTo(carriers.Debezium).Remains[0], "producer.override.max.request.size=50000")
+		return strings.Contains(p.switchTo(replication.Debezium).Remains[0], "producer.override.max.request.size=50000")
 	})
 	p.call(http.MethodPatch, "config", `{"producer.override.max.request.size": "50000"}`)
 	next := int64(len(p.written) + 1)

@@ -3,6 +3,7 @@ package carriers
 import (
 	"context"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -211,4 +212,18 @@ func (r *reading) settle(ctx context.Context, records []record) error {
 		return errLeaseLost
 	}
 	return nil
+}
+
+// UnsettledSQL begins a statement about the events that have no receipt.
+//
+//go:embed sql/unsettled.sql
+var UnsettledSQL string
+
+// ScanJSON decodes the only column of a row.
+func ScanJSON(row postgres.Row, into any) error {
+	var text []byte
+	if err := row.Scan(&text); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, into)
 }

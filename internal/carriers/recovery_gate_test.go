@@ -19,6 +19,7 @@ import (
 	"github.com/millrace-go/millrace/carrier"
 	"github.com/millrace-go/millrace/internal/admin/switchover"
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/outbox"
 )
@@ -29,14 +30,14 @@ func offsetsAdvised(t *testing.T, s *shop) {
 		case "lost slot":
 			testkit.Exec(t, s.db, "select pg_drop_replication_slot($1)", s.name)
 		case "second switch":
-			s.switchTo(carriers.Relay)
+			s.switchTo(replication.Relay)
 		}
-		remains := s.switchTo(carriers.Debezium).Remains
+		remains := s.switchTo(replication.Debezium).Remains
 		require.Len(t, remains, 2, situation)
 		require.Contains(t, remains[0], "delete its offsets", situation)
 	}
 	s.holdSlot()
-	require.Empty(t, s.switchTo(carriers.Debezium).Remains, "a connector that reads its slot keeps its offsets")
+	require.Empty(t, s.switchTo(replication.Debezium).Remains, "a connector that reads its slot keeps its offsets")
 }
 
 // holdSlot reads the slot and confirms nothing, like a connector whose offset is ahead of the WAL.
@@ -47,7 +48,7 @@ func (s *shop) readSlot(dsn, offset string) {
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { conn.Conn().Close() })
 	conn.Exec(s.t.Context(), "START_REPLICATION SLOT "+s.name+" LOGICAL "+offset+" (proto_version '1', publication_names '"+s.name+"')")
-	require.Eventually(s.t, func() bool { return s.status().SlotState == carriers.SlotActive }, patience, tick)
+	require.Eventually(s.t, func() bool { return s.status().SlotState == replication.SlotActive }, patience, tick)
 }
 
 // connectorFile returns the connector's properties, for the shop's slot.
@@ -72,28 +73,28 @@ func (s *shop) connectAt(offset string) (heartbeat func() error) {
 }
 
 func offsetsAhead(t *testing.T, s *shop) {
-	s.switchTo(carriers.Debezium)
+	s.switchTo(replication.Debezium)
 	s.write(order("a", 1))
 	require.ErrorContains(t, s.connectAt("FF/0")(), "millrace carrier switch debezium")
-	require.Equal(t, carriers.SlotNone, s.status().SlotState, "without its slot, a connector that has offsets cannot start")
+	require.Equal(t, replication.SlotNone, s.status().SlotState, "without its slot, a connector that has offsets cannot start")
 	s.write(order("a", 2))
 
-	require.True(t, s.switchTo(carriers.Debezium).Changed)
+	require.True(t, s.switchTo(replication.Debezium).Changed)
 	s.write(order("a", 3))
 	require.Equal(testkit.Promise(t), []string{"a-1", "a-2", "a-3"}, s.carryOnce())
 }
 
 func offsetsAtTheEnd(t *testing.T, s *shop) {
-	s.switchTo(carriers.Debezium)
+	s.switchTo(replication.Debezium)
 	s.write(order("a", 1)) // the connector has stored its offset after this event, and has not told the slot
 	require.NoError(t, s.connectAt(testkit.Scan[string](t, s.db, "select pg_current_wal_lsn()::text"))())
-	require.Equal(t, carriers.SlotActive, s.status().SlotState)
+	require.Equal(t, replication.SlotActive, s.status().SlotState)
 }
 
 func slotStandsStill(t *testing.T, s *shop) {
 	s.write(order("before the switch", 1))
 	testkit.Exec(t, s.db, "select pg_current_xact_id()") // the slot is younger than the event's first transaction
-	s.switchTo(carriers.Debezium)
+	s.switchTo(replication.Debezium)
 	s.holdSlot()
 	problemsAfter := func(later string) []carrier.Problem {
 		testkit.Exec(t, s.db, "create or replace function millrace.clock() returns timestamptz language sql as $$ select clock_timestamp() + interval '"+later+"' $$")
@@ -114,7 +115,7 @@ func slotStandsStill(t *testing.T, s *shop) {
 }
 
 func failoverSlot(t *testing.T, s *shop) {
-	s.switchTo(carriers.Debezium)
+	s.switchTo(replication.Debezium)
 	require.Equal(t, testkit.Scan[int](t, s.db, "show server_version_num") >= 170000,
 		testkit.Scan[bool](t, s.db, `select to_jsonb(s) @> '{"failover": true}' from pg_replication_slots s where slot_name = $1`, s.name))
 }
@@ -128,7 +129,7 @@ func sizeAdvised(t *testing.T, s *shop) {
 	other := testkit.Topic(t, 1)
 	testkit.Exec(t, s.db, "insert into millrace.outbox_topic (topic, partitions) values ($1, 1), ('deleted', 1)", other)
 	s.write(order("unsent", 1))
-	dry := s.config(carriers.Debezium)
+	dry := s.config(replication.Debezium)
 	dry.DryRun = true
 	advises := func(text string) {
 		t.Helper()
@@ -148,7 +149,7 @@ func sizeAdvised(t *testing.T, s *shop) {
 }
 
 func addedPartitions(t *testing.T, s *shop) {
-	s.switchTo(carriers.Debezium)
+	s.switchTo(replication.Debezium)
 	log := watermill.NewCaptureLogger()
 	receipts, err := carriers.NewReceipts(s.asRelay(), carriers.ReceiptsConfig{Kafka: s.kafka, Interval: 50 * time.Millisecond}, log)
 	require.NoError(t, err)

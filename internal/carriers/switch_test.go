@@ -7,7 +7,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/switchover"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -15,7 +15,7 @@ import (
 func TestSwitchNeedsLogicalDecoding(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
-	config := switchover.SwitchConfig{To: carriers.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}, DryRun: true}
+	config := switchover.SwitchConfig{To: replication.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}, DryRun: true}
 	switched, err := switchover.Switch(t.Context(), db, config, inbox.By{})
 	if testkit.Scan[string](t, db, "show wal_level") == "logical" {
 		require.NoError(t, err)
@@ -28,7 +28,7 @@ func TestSwitchNeedsLogicalDecoding(t *testing.T) {
 
 func TestSwitchConfigNamesEveryBadField(t *testing.T) {
 	t.Parallel()
-	err := switchover.SwitchConfig{To: carriers.Debezium, Schema: "A", Publication: "a b", Slot: "a'b", Timeout: -1}.Validate()
+	err := switchover.SwitchConfig{To: replication.Debezium, Schema: "A", Publication: "a b", Slot: "a'b", Timeout: -1}.Validate()
 	for _, field := range []string{"Schema", "Kafka", "Publication", "Slot", "Timeout"} {
 		require.ErrorContains(t, err, field)
 	}

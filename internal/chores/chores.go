@@ -14,12 +14,12 @@ import (
 
 	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/calls"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/stuck"
+	"github.com/millrace-go/millrace/internal/admin/timers"
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/status/calls"
-	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
 // Change is an admin.Change, or a change of this package.

@@ -9,11 +9,11 @@ import (
 
 	"github.com/millrace-go/millrace/admin"
 	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/admin/calls"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/admin/stuck"
+	"github.com/millrace-go/millrace/internal/admin/timers"
 	"github.com/millrace-go/millrace/internal/chores"
-	"github.com/millrace-go/millrace/internal/status/calls"
-	"github.com/millrace-go/millrace/internal/status/timers"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/millrace-go/millrace/carrier"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -25,7 +25,7 @@ func (e *examination) carrier(ctx context.Context) (found []Result) {
 	case err != nil:
 		return []Result{e.skip(ctx, err).as("carrier.publication")}
 	}
-	if e.debezium = s.Carrier == carriers.Debezium; e.debezium {
+	if e.debezium = s.Carrier == replication.Debezium; e.debezium {
 		found = []Result{
 			ok("logical").as("carrier.wal_level"),
 			ok("%s has the outbox's inserts", s.Publication).as("carrier.publication"),

@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/health"
 	"github.com/millrace-go/millrace/internal/admin/switchover"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
 	"github.com/millrace-go/millrace/migrations"
@@ -25,7 +25,7 @@ func TestWhatDebeziumCannotGuaranteeIsNamed(t *testing.T) {
 	p := newPatientOn(t, db, dsn)
 	p.execute("insert into millrace.outbox_topic (topic, partitions) values ($1, 2), ('deleted', 1)", p.topic)
 	require.NotContains(t, p.examine(), "carrier.partitions")
-	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: carriers.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}},
+	_, err := switchover.Switch(t.Context(), db, switchover.SwitchConfig{To: replication.Debezium, Kafka: kafka.Connection{Brokers: testkit.Kafka(t)}},
 		inbox.By{Actor: "operator", Reason: "test"})
 	require.NoError(t, err)
 	says := func(name string, status health.Status, text string) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/transport"
@@ -102,7 +103,7 @@ func (v *Inflow) away(tone string, elsewhere bool) []Concern {
 }
 
 // ForgetCommand returns the command that gives up the consumer for this topic only.
-func (c Consumer) ForgetCommand() string { return progress.ForgetCommand(c.Name, c.Topic) }
+func (c Consumer) ForgetCommand() string { return grouplag.ForgetCommand(c.Name, c.Topic) }
 
 func (v *Inflow) missingGroups() []Concern {
 	missing := v.where(func(c Consumer) bool { return c.State == "group not found" })

@@ -8,8 +8,7 @@ import (
 	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/reconciliation"
-	"github.com/millrace-go/millrace/internal/status/calls"
-	"github.com/millrace-go/millrace/internal/status/timers"
+	"github.com/millrace-go/millrace/internal/status/unfinished"
 )
 
 func (s *Source) readRuns(ctx context.Context, f *Flow) (err error) {
@@ -44,7 +43,7 @@ func (f *Flow) quarantined() []Concern {
 }
 
 func (s *Source) readTimers(ctx context.Context, f *Flow) (err error) {
-	f.Timers, err = timers.Count(ctx, s.db, s.schema, maxTimers)
+	f.Timers, err = unfinished.CountTimers(ctx, s.db, s.schema, maxTimers)
 	return err
 }
 
@@ -69,7 +68,7 @@ func (f *Flow) stuckTimers() (found []Concern) {
 }
 
 func (s *Source) readSeries(ctx context.Context, f *Flow) (err error) {
-	f.Series, err = timers.CountSeries(ctx, s.db, s.schema)
+	f.Series, err = unfinished.CountSeries(ctx, s.db, s.schema)
 	return err
 }
 
@@ -87,7 +86,7 @@ func (f *Flow) overdueSeries() []Concern {
 }
 
 func (s *Source) readCalls(ctx context.Context, f *Flow) (err error) {
-	f.Calls, err = calls.Count(ctx, s.db, s.schema, maxCallers)
+	f.Calls, err = unfinished.CountCalls(ctx, s.db, s.schema, maxCallers)
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/status/progress"
@@ -148,7 +149,7 @@ func (c *Consumer) compare(k Kafka, atWork bool) {
 		}
 		return
 	}
-	n := slices.IndexFunc(groups, func(g progress.Group) bool { return g.Group == c.Name })
+	n := slices.IndexFunc(groups, func(g grouplag.Group) bool { return g.Group == c.Name })
 	if n < 0 { // a consumer at work gets its events in another way
 		if !atWork && c.Name != roster.Requeuer {
 			c.State = "away"

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/millrace-go/millrace/internal/admin/health"
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/commandconn"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -64,7 +64,7 @@ func (p *patient) reopen(change func(*url.URL)) {
 	if change != nil {
 		change(parsed)
 	}
-	db := sql.OpenDB(postgres.CommandConnector{Address: parsed.String()})
+	db := sql.OpenDB(commandconn.Connector{Address: parsed.String()})
 	p.t.Cleanup(func() { db.Close() })
 	p.services.DB = db
 }

@@ -16,9 +16,8 @@ import (
 	"github.com/millrace-go/millrace/internal/consumer/roster"
 	"github.com/millrace-go/millrace/internal/database/outboxdb"
 	"github.com/millrace-go/millrace/internal/reconciliation"
-	"github.com/millrace-go/millrace/internal/status/calls"
 	"github.com/millrace-go/millrace/internal/status/progress"
-	"github.com/millrace-go/millrace/internal/status/timers"
+	"github.com/millrace-go/millrace/internal/status/unfinished"
 	"github.com/millrace-go/millrace/retention"
 )
 
@@ -50,9 +49,9 @@ type Flow struct {
 	Consumers             []Consumer
 	Replays               []Replay
 	Runs                  []findings.Summary
-	Timers                timers.Totals
-	Series                timers.SeriesTotals
-	Calls                 []calls.Total
+	Timers                unfinished.Timers
+	Series                unfinished.Series
+	Calls                 []unfinished.Calls
 	Stuck                 []stuck.Event
 	Unconsumed            []poison.Topic // they have events and no consumer
 	Now                   time.Time      // by the database's clock

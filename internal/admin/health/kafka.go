@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
@@ -18,10 +19,10 @@ const kafkaTimeout = 2 * time.Second
 // Kafka is what Kafka knows about the consumers. It is empty without a connection.
 type Kafka struct {
 	answered bool
-	groups   []progress.Group
+	groups   []grouplag.Group
 	members  progress.Members
 	missing  []progress.Consumer
-	ages     progress.Ages
+	ages     grouplag.Ages
 	arriving map[string]float64 // records a second, by topic
 }
 
@@ -38,8 +39,8 @@ func ReadKafka(ctx context.Context, client *kgo.Client, consumers []Consumer) (k
 		for _, one := range consumers {
 			names = append(names, one.Name)
 		}
-		if k.groups, err = progress.Existing(ctx, client, names); err == nil {
-			k.members, err = progress.MembersOf(ctx, client, k.groups)
+		if k.groups, err = grouplag.Existing(ctx, client, names); err == nil {
+			k.members, err = grouplag.MembersOf(ctx, client, k.groups)
 		}
 		if err == nil {
 			k.missing, err = progress.MissingGroups(ctx, client, k.uncommitted(consumers))
@@ -70,12 +71,12 @@ func (k *Kafka) uncommitted(consumers []Consumer) (found []progress.Consumer) {
 
 // ReadAges adds the ages of the groups' first unread records. It opens connections for each group that has a lag.
 func (k *Kafka) ReadAges(ctx context.Context, client *kgo.Client) (err error) {
-	k.ages, err = progress.ReadAges(ctx, client, k.groups)
+	k.ages, err = grouplag.ReadAges(ctx, client, k.groups)
 	return err
 }
 
 // arriving measures the present pace of the topics that have a lag. It includes producers that use another database.
-func arriving(ctx context.Context, client *kgo.Client, groups []progress.Group) (map[string]float64, error) {
+func arriving(ctx context.Context, client *kgo.Client, groups []grouplag.Group) (map[string]float64, error) {
 	ends := map[string]map[int32]int64{}
 	var topics []string
 	for _, g := range groups {

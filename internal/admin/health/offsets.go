@@ -3,13 +3,15 @@ package health
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/lib/pq"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"database/sql"
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/offsets"
@@ -17,7 +19,6 @@ import (
 	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/internal/status/progress"
-	"slices"
 )
 
 func (e *examination) committedOffsets(ctx context.Context) Result {
@@ -32,7 +33,7 @@ func (e *examination) committedOffsets(ctx context.Context) Result {
 	for topic := range known {
 		consumers = append(consumers, topic.Consumer)
 	}
-	groups := e.take(progress.Existing(ctx, e.Kafka, consumers))
+	groups := e.take(grouplag.Existing(ctx, e.Kafka, consumers))
 	found := e.take(Disagreements(ctx, e.DB, e.config.Schema, groups, nil))
 	check := ok("no signed commit is ahead of this database or comes from another")
 	if len(found) > 0 {
@@ -89,15 +90,15 @@ func (e *examination) topicIDs(ctx context.Context) Result {
 }
 
 // Signed reports whether a commit of the groups names a database.
-func Signed(groups []progress.Group) bool {
-	return slices.ContainsFunc(groups, func(g progress.Group) bool {
+func Signed(groups []grouplag.Group) bool {
+	return slices.ContainsFunc(groups, func(g grouplag.Group) bool {
 		return slices.ContainsFunc(g.Partitions, func(p progress.Partition) bool { return offsets.ParseCommit(p.Committed, p.Metadata).Database != "" })
 	})
 }
 
 // Disagreements returns a sentence for each commit that is ahead of the database or comes from another one. Read the groups first,
 // because a consumer stores before it commits. Other services' groups are another database's by right, so they count only if named.
-func Disagreements(ctx context.Context, db *sql.DB, schema string, groups []progress.Group, named []string) (found []string, err error) {
+func Disagreements(ctx context.Context, db *sql.DB, schema string, groups []grouplag.Group, named []string) (found []string, err error) {
 	database, known, err := tables.Look(ctx, db, schema)
 	if err != nil {
 		return nil, err

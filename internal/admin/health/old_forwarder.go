@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // maxCounted is where the check of a forwarder's table stops counting rows.
@@ -51,5 +51,5 @@ func (e *examination) oldForwarder(ctx context.Context) Result {
 	}
 	return warning("unsent rows of Watermill's forwarder: %s%s. The relay does not send them. If a table is your service's "+
 		"and its forwarder has stopped, import it. Begin with: millrace adopt plan --table %s",
-		strings.Join(counts, ", "), unexamined, usertext.ShellWord(backlogs[0].Table))
+		strings.Join(counts, ", "), unexamined, suggest.ShellWord(backlogs[0].Table))
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/migrations"
@@ -14,10 +15,10 @@ import (
 
 func TestOnlyAnUnexplainedWaitIsNoProgress(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
-	var groups []progress.Group
+	var groups []grouplag.Group
 	for _, name := range []string{"limited", "token unused", "calling", "call hangs"} {
 		testkit.Exec(t, db, "insert into millrace.inbox_subscription (consumer, topic) values ($1, 'orders')", name)
-		groups = append(groups, progress.Group{Group: name, State: "Stable", Partitions: []progress.Partition{{Topic: "orders", End: 100}}})
+		groups = append(groups, grouplag.Group{Group: name, State: "Stable", Partitions: []progress.Partition{{Topic: "orders", End: 100}}})
 	}
 	testkit.Exec(t, db, `
 		insert into millrace.inbox_rate values ('limited', now() - interval '5 min', '1 h'), ('token unused', now() - interval '5 min', '1 s');

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/admin/reading"
 	"github.com/millrace-go/millrace/internal/admin/stuck"
 	"github.com/millrace-go/millrace/internal/database/postgres"
@@ -28,9 +29,9 @@ func (s *Source) readWaits(ctx context.Context, f *Flow) (err error) {
 	if f.waits, err = progress.Waits(ctx, s.db, s.schema); len(f.waits) == 0 {
 		return err
 	}
-	var forgotten progress.Forgotten
+	var forgotten grouplag.Forgotten
 	err = postgres.Tx{ReadOnly: true, Planning: postgres.Uncompiled}.Run(ctx, s.db, func(tx *sql.Tx) (err error) {
-		forgotten, err = progress.ReadForgotten(ctx, tx, s.schema)
+		forgotten, err = grouplag.ReadForgotten(ctx, tx, s.schema)
 		return err
 	})
 	if err != nil && postgres.State(err) != postgres.InsufficientPrivilege { // a consumer's role cannot tell, so it is warned of all
@@ -110,15 +111,15 @@ func (e *examination) lagging(ctx context.Context) ([]progress.Consumer, error) 
 		return nil, err
 	}
 	if !e.Alone {
-		var groups []progress.Group
+		var groups []grouplag.Group
 		for _, c := range consumers {
-			groups = append(groups, progress.Group{Group: c.Name, Partitions: c.Partitions})
+			groups = append(groups, grouplag.Group{Group: c.Name, Partitions: c.Partitions})
 		}
-		var ages progress.Ages
-		ages, err = progress.ReadAges(ctx, e.Kafka, groups)
+		var ages grouplag.Ages
+		ages, err = grouplag.ReadAges(ctx, e.Kafka, groups)
 		for n, c := range consumers {
 			if consumers[n].Oldest = ages[[2]string{c.Name, c.Topic}]; c.GroupMissing {
-				err = progress.ErrNoGroup
+				err = grouplag.ErrNoGroup
 			}
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/status/calls"
+	"github.com/millrace-go/millrace/internal/admin/calls"
 )
 
 // readCalls adds the calls that have an outcome or are still being attempted. NewHistory has added the unknown ones.

@@ -13,11 +13,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/millrace-go/millrace/admin/admintype"
+	"github.com/millrace-go/millrace/internal/admin/calls"
 	"github.com/millrace-go/millrace/internal/admin/stuck"
+	"github.com/millrace-go/millrace/internal/admin/timers"
 	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/status/calls"
-	"github.com/millrace-go/millrace/internal/status/timers"
 )
 
 // ShortID matches a text that can be short for a UUID. Other ids have no short form: a script that asks for "order-1" must not get

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // State is the word for an event with an open poison message.
@@ -20,7 +20,7 @@ const pipelineSubscriber = "router.subscriber"
 
 // RefillCommand returns the command that handles a poisoned event again.
 func RefillCommand(eventID string) string {
-	return "millrace reconcile refill --handled --event " + usertext.ShellWord(eventID) + " --reason R --yes"
+	return "millrace reconcile refill --handled --event " + suggest.ShellWord(eventID) + " --reason R --yes"
 }
 
 // Event is what the tables know of an event with poison copies. The zero Event was never poisoned.

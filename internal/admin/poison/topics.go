@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/format/header"
 )
 
 //go:embed sql/newest.sql
@@ -21,10 +21,15 @@ const (
 	maxNamed = 10
 )
 
-// Topic is a topic of PostgreSQL's log that has events and no consumer.
+//go:embed sql/unconsumed.sql
+var unconsumedSQL string
+
+// Topic is a topic of PostgreSQL's log that has events and no consumer. The log takes any topic, so its name may be misspelt.
 type Topic struct {
-	eventlog.Unconsumed
-	Repaired int64 `json:"repaired,omitempty"` // those of Events that are poison messages, and no longer open
+	Topic    string `json:"topic"`
+	Events   int64  `json:"events"`
+	Poison   bool   `json:"poison,omitempty"`   // its newest events are poison messages
+	Repaired int64  `json:"repaired,omitempty"` // those of Events that are poison messages, and no longer open
 
 	Poisoned []string `json:"-"` // the ids of the newest events with an open message
 	unsure   bool     // the role may not read refills
@@ -32,19 +37,20 @@ type Topic struct {
 
 // String names the topic, and counts its events without the repaired ones.
 func (t Topic) String() string {
-	open := t.Unconsumed
-	open.Events -= t.Repaired
-	return open.String()
+	if t.Poison {
+		return fmt.Sprintf("%s (poison messages: %d)", t.Topic, t.Events-t.Repaired)
+	}
+	return fmt.Sprintf("%s (events: %d)", t.Topic, t.Events)
 }
 
-// UnconsumedTopics is eventlog.UnconsumedTopics without the topics whose poison messages are all repaired.
+// UnconsumedTopics returns them sorted by name, without the topics whose poison messages are all repaired.
 func UnconsumedTopics(ctx context.Context, db postgres.Querier, schema string) (topics []Topic, err error) {
-	all, err := eventlog.UnconsumedTopics(ctx, db, schema)
+	all, err := postgres.Collect(ctx, db, func(t *Topic) []any { return []any{&t.Topic, &t.Events, &t.Poison} },
+		postgres.Statement(unconsumedSQL, schema), header.DeadLetterSuffix)
 	if err != nil {
 		return nil, err
 	}
-	for _, unconsumed := range all {
-		t := Topic{Unconsumed: unconsumed}
+	for _, t := range all {
 		if t.Poison {
 			if err := t.findRepaired(ctx, db, schema); err != nil {
 				return nil, fmt.Errorf("read the poison messages of %s: %w", t.Topic, err)

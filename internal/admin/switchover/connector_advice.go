@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
@@ -30,7 +31,7 @@ const (
 // adviseStart says how to connect the connector to its slot.
 func (s *switching) adviseStart() {
 	s.result.Remains = append(s.result.Remains,
-		"if the connector has run before, stop it and "+carriers.DeleteOffsets,
+		"if the connector has run before, stop it and "+replication.DeleteOffsets,
 		fmt.Sprintf("start the connector on publication %s and slot %s", s.result.Publication, s.result.Slot))
 }
 

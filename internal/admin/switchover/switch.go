@@ -11,7 +11,7 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -54,16 +54,16 @@ func (c SwitchConfig) Validate() error {
 	c.setDefaults()
 	errs := []error{postgres.ValidateSchema(c.Schema)}
 	switch c.To {
-	case carriers.Debezium:
+	case replication.Debezium:
 		if err := c.Kafka.Validate(); err != nil {
 			errs = append(errs, fmt.Errorf("Kafka: %w", err))
 		}
-	case carriers.Relay:
+	case replication.Relay:
 		if c.Publication != "" || c.Slot != "" {
 			errs = append(errs, errors.New("Publication and Slot are for a switch to debezium: the switch back uses the recorded names"))
 		}
 	default:
-		errs = append(errs, fmt.Errorf("To %q is neither %q nor %q", c.To, carriers.Debezium, carriers.Relay))
+		errs = append(errs, fmt.Errorf("To %q is neither %q nor %q", c.To, replication.Debezium, replication.Relay))
 	}
 	if c.Publication != "" && !postgres.Name.MatchString(c.Publication) {
 		errs = append(errs, fmt.Errorf("Publication %q does not match %s", c.Publication, postgres.Name))
@@ -143,13 +143,13 @@ func (s *switching) run(ctx context.Context) error {
 		return err
 	}
 	s.deadline = time.Now().Add(s.Timeout)
-	if s.To == carriers.Debezium {
+	if s.To == replication.Debezium {
 		return s.toDebezium(ctx, f, slices.Concat(found, factObstacles(f), w.obstacles()))
 	}
 	return s.toRelay(ctx, f, found)
 }
 
-func (s *switching) toDebezium(ctx context.Context, f carriers.Facts, found obstacles) error {
+func (s *switching) toDebezium(ctx context.Context, f replication.Facts, found obstacles) error {
 	if err := s.refuse(found); err != nil {
 		return err
 	}
@@ -165,14 +165,14 @@ func (s *switching) toDebezium(ctx context.Context, f carriers.Facts, found obst
 	}
 	s.result.Changed = !f.Carries()
 	s.result.Remains = append(s.result.Remains, advice...)
-	if newSlot || f.SlotState != carriers.SlotActive { // also if nothing has changed: a restored disk has its slot
+	if newSlot || f.SlotState != replication.SlotActive { // also if nothing has changed: a restored disk has its slot
 		s.adviseStart()
 	}
 	return nil
 }
 
 // handOver makes what Debezium lacks, and gives it the unsent events.
-func (s *switching) handOver(ctx context.Context, f carriers.Facts) (newSlot bool, err error) {
+func (s *switching) handOver(ctx context.Context, f replication.Facts) (newSlot bool, err error) {
 	if err := s.inTransaction(ctx, s.preparePublication); err != nil {
 		return false, fmt.Errorf("publication %s: %w", f.Publication, err)
 	}
@@ -189,12 +189,12 @@ func (s *switching) handOver(ctx context.Context, f carriers.Facts) (newSlot boo
 	return newSlot, nil
 }
 
-func (s *switching) toRelay(ctx context.Context, f carriers.Facts, found obstacles) error {
+func (s *switching) toRelay(ctx context.Context, f replication.Facts, found obstacles) error {
 	if err := s.refuse(found); err != nil {
 		return err
 	}
-	closes := f.Carrier == carriers.Debezium || f.Published && f.Publication == f.RecordedPublication
-	drops := f.RecordedSlotExists && f.SlotState != carriers.SlotActive
+	closes := f.Carrier == replication.Debezium || f.Published && f.Publication == f.RecordedPublication
+	drops := f.RecordedSlotExists && f.SlotState != replication.SlotActive
 	if f.RecordedSlotExists && !drops {
 		s.result.Remains = append(s.result.Remains, fmt.Sprintf("stop the connector, then repeat this switch to drop slot %s", f.Slot))
 	}
@@ -217,8 +217,8 @@ func (s *switching) toRelay(ctx context.Context, f carriers.Facts, found obstacl
 	return nil
 }
 
-func (s *switching) facts(ctx context.Context, db postgres.Querier) (carriers.Facts, error) {
-	return carriers.ReadFacts(ctx, db, s.Schema, s.Publication, s.Slot)
+func (s *switching) facts(ctx context.Context, db postgres.Querier) (replication.Facts, error) {
+	return replication.ReadFacts(ctx, db, s.Schema, s.Publication, s.Slot)
 }
 
 // waiting also notes the number of unsent events in the result.

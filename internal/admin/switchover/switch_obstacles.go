@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/kafka"
@@ -49,18 +49,18 @@ func (w waiting) obstacles() (o obstacles) {
 }
 
 // obstacles lists what keeps Debezium from using this server, publication and slot.
-func factObstacles(f carriers.Facts) (o obstacles) {
+func factObstacles(f replication.Facts) (o obstacles) {
 	o.add(f.Broker == BrokerPostgres, "PostgreSQL is the broker, and Debezium sends only to Kafka. First run: millrace broker switch kafka")
 	o.add(f.WALLevel != "logical", "%s", f.NeedsLogical())
-	o.add(f.Carrier == carriers.Debezium && (f.Publication != f.RecordedPublication || f.Slot != f.RecordedSlot),
+	o.add(f.Carrier == replication.Debezium && (f.Publication != f.RecordedPublication || f.Slot != f.RecordedSlot),
 		"Debezium uses publication %s and slot %s. To change them, switch to the relay first", f.RecordedPublication, f.RecordedSlot)
-	o.add(f.Carrier == carriers.Relay && f.RecordedSlotExists && f.Slot != f.RecordedSlot,
+	o.add(f.Carrier == replication.Relay && f.RecordedSlotExists && f.Slot != f.RecordedSlot,
 		"slot %s is left from an earlier switch. Drop it with: millrace carrier switch relay", f.RecordedSlot)
 	o.add(f.Covered, "publication %s has all tables or a whole schema, so the outbox cannot leave it. Choose another name", f.Publication)
 	o.add(f.PublicationExists && !f.InsertsOnly, "%s", f.NeedsInsertsOnly())
 	o.add(f.SlotForeign, "slot %s belongs to another database or plugin. Choose another name", f.Slot)
 	// The switch drops a slot that has older changes. A slot that it did not make may be all that a stopped connector has left.
-	stopped := f.SlotState == carriers.SlotIdle || f.SlotState == carriers.SlotLost
+	stopped := f.SlotState == replication.SlotIdle || f.SlotState == replication.SlotLost
 	o.add(stopped && !f.SlotForeign && f.Slot != f.RecordedSlot && (f.Published || !f.PublicationExists),
 		"slot %s exists and may have older changes. Choose another name. Or, if no connector needs those changes, run: select pg_drop_replication_slot('%[1]s')", f.Slot)
 	return o
@@ -81,7 +81,7 @@ func (s *switching) movedKeys(ctx context.Context, from string) (o obstacles, er
 	rule := cmp.Or(s.Partitioner, kafka.Partitioner(stored.Partitioner))
 	o.add(rule != kafka.PartitionerJava, "relays place keys by the rule %q and Debezium by %q, so keys would move to other partitions. "+
 		"To accept that, let the consumers finish, and set kafka.partitioner to %[2]q here and for every relay", rule, kafka.PartitionerJava)
-	if s.To == carriers.Relay { // a relay checks the number of partitions itself, and must not depend on Kafka to take over
+	if s.To == replication.Relay { // a relay checks the number of partitions itself, and must not depend on Kafka to take over
 		return o, nil
 	}
 	type confirmed struct {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
@@ -78,7 +79,7 @@ func (s *switching) prepareSlot(ctx context.Context, create string) (missing boo
 		switch {
 		case err != nil, f.Carries(), f.SlotWorks() && !f.SlotBehind:
 			return err
-		case f.SlotState == carriers.SlotActive:
+		case f.SlotState == replication.SlotActive:
 			return errConnectorBehind
 		}
 		missing = true
@@ -136,7 +137,7 @@ func (s *switching) close(ctx context.Context, tx *sql.Tx) error {
 	return s.execute(ctx, tx, stmt(evictSQL), stmt(freeShardsSQL), stmt(publishSQL, false), stmt(allowSchedulesSQL), s.record(f))
 }
 
-func (s *switching) record(f carriers.Facts) statement {
+func (s *switching) record(f replication.Facts) statement {
 	return stmt(recordSQL, s.To, f.Carrier, s.by.Actor, s.by.Reason, s.result.Unsent)
 }
 
@@ -149,17 +150,17 @@ func (s *switching) dropSlot(ctx context.Context, tx *sql.Tx) error {
 }
 
 // lockAll is lock, after it has locked out the writers. So each transaction has its events on one side of the switch.
-func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (carriers.Facts, error) {
+func (s *switching) lockAll(ctx context.Context, tx *sql.Tx) (replication.Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockWritersSQL)); err != nil {
-		return carriers.Facts{}, err
+		return replication.Facts{}, err
 	}
 	return s.lock(ctx, tx)
 }
 
 // lock keeps other switches out until the transaction ends, and returns the facts.
-func (s *switching) lock(ctx context.Context, tx *sql.Tx) (carriers.Facts, error) {
+func (s *switching) lock(ctx context.Context, tx *sql.Tx) (replication.Facts, error) {
 	if err := s.execute(ctx, tx, stmt(lockCarrierSQL)); err != nil {
-		return carriers.Facts{}, err
+		return replication.Facts{}, err
 	}
 	return s.facts(ctx, tx)
 }

@@ -141,8 +141,8 @@ func takeClientParameters(parameters map[string]string) (*net.Dialer, error) {
 	return dialer, errors.Join(errs...)
 }
 
-// useStandardText makes a session exchange text in UTF-8 and dates in ISO style, whatever the defaults of its database are.
-func useStandardText(settings map[string]string) error {
+// UseStandardText makes a session exchange text in UTF-8 and dates in ISO style, whatever the defaults of its database are.
+func UseStandardText(settings map[string]string) error {
 	style := "ISO, MDY"
 	for name, value := range settings {
 		switch upper := strings.ToUpper(value); strings.ToLower(name) {

@@ -154,7 +154,7 @@ func (r reading) translate(config pq.Config) (pq.Config, error) {
 	config.DisablePreparedBinaryResult = isOn(extras["disable_prepared_binary_result"])
 
 	config.Runtime = maps.Clone(login.RuntimeParams)
-	if err := useStandardText(config.Runtime); err != nil {
+	if err := UseStandardText(config.Runtime); err != nil {
 		return pq.Config{}, err
 	}
 	config.ClientEncoding, config.Datestyle = config.Runtime["client_encoding"], config.Runtime["datestyle"]

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/commandconn"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -93,7 +94,7 @@ func TestTheCommandLogsInWhereOpenDoesAndNeverSkipsRequiredTLS(t *testing.T) {
 			query = append(query, p)
 		}
 		address := place + "?" + strings.Join(query, "&")
-		byCommand := logsIn(sql.OpenDB(postgres.CommandConnector{Address: address}))
+		byCommand := logsIn(sql.OpenDB(commandconn.Connector{Address: address}))
 		pool, err := postgres.OpenDB("pgx", address)
 		require.Equal(t, err == nil && logsIn(pool), byCommand, query)
 		require.False(t, required && byCommand, query)
@@ -107,6 +108,6 @@ func requireCommandAccepts(t *testing.T, address string) {
 	t.Helper()
 	accepted := errors.New("the address has been read")
 	stop := func(context.Context) (string, string, error) { return "", "", accepted }
-	_, err := postgres.CommandConnector{Address: address, Login: stop}.Connect(t.Context())
+	_, err := commandconn.Connector{Address: address, Login: stop}.Connect(t.Context())
 	require.ErrorIs(t, err, accepted)
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 )
 
 // OpenOn returns a sql.DB that takes its connections from pool.
@@ -27,6 +29,7 @@ func OpenOn(pool *pgxpool.Pool) *sql.DB {
 	db.SetMaxIdleConns(0) // idle connections belong to pool
 	db.SetMaxOpenConns(limit)
 	poolStates.Store(db, state)
+	txcontext.SharePool(db, pool)
 	return db
 }
 

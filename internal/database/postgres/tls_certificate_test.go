@@ -19,6 +19,7 @@ import (
 	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
+	"github.com/millrace-go/millrace/internal/database/commandconn"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
@@ -45,7 +46,7 @@ func TestVerifyCAWithoutARootRefusesTheCertificateOfAnotherHost(t *testing.T) {
 // connectors are all that read an address for a login.
 func connectors(t *testing.T, address string) []*sql.DB {
 	t.Helper()
-	pools := []*sql.DB{sql.OpenDB(postgres.Connector{Address: address}), sql.OpenDB(postgres.CommandConnector{Address: address})}
+	pools := []*sql.DB{sql.OpenDB(postgres.Connector{Address: address}), sql.OpenDB(commandconn.Connector{Address: address})}
 	for _, driver := range []string{"postgres", "pgx"} {
 		db, err := postgres.OpenDB(driver, address)
 		require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/stucknote"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // ParkForADay is the setting that log lines recommend. They must not recommend an empty Park: that has no rounds, so a short outage would
@@ -99,12 +99,12 @@ func (r *nackRule) advice(d *delivery.Delivery, cause error) string {
 
 // setAsideCommand returns the arguments of millrace that set an event aside.
 func setAsideCommand(schema, consumer, eventID string) string {
-	flags := "--consumer " + usertext.ShellWord(consumer) + " --reason REASON"
+	flags := "--consumer " + suggest.ShellWord(consumer) + " --reason REASON"
 	if schema != postgres.DefaultSchema {
-		flags += " --schema " + usertext.ShellWord(schema)
+		flags += " --schema " + suggest.ShellWord(schema)
 	}
 	if strings.HasPrefix(eventID, "-") { // without "--", the command would take this id for a flag
-		return "dlq set-aside " + flags + " -- " + usertext.ShellWord(eventID)
+		return "dlq set-aside " + flags + " -- " + suggest.ShellWord(eventID)
 	}
-	return "dlq set-aside " + usertext.ShellWord(eventID) + " " + flags
+	return "dlq set-aside " + suggest.ShellWord(eventID) + " " + flags
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // minTypoLength is the length from which a word can have a typo. Shorter ones, such as "On" and "In", differ on purpose.
@@ -78,5 +78,5 @@ func isTypo(a, b string) bool {
 	if min(len(a), len(b)) < minTypoLength || a[0] != b[0] || strings.ContainsAny(a, "0123456789") {
 		return false
 	}
-	return usertext.Mistakes(strings.ReplaceAll(a, "y", "i"), strings.ReplaceAll(b, "y", "i")) <= 1
+	return suggest.Mistakes(strings.ReplaceAll(a, "y", "i"), strings.ReplaceAll(b, "y", "i")) <= 1
 }

@@ -3,7 +3,6 @@ package usertext
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"net/url"
 	"strings"
@@ -22,12 +21,6 @@ func Networks(list string) (networks []netip.Prefix, err error) {
 		networks = append(networks, network)
 	}
 	return networks, nil
-}
-
-// Loopback reports whether a host, with or without a port, names this machine without a DNS lookup.
-func Loopback(address string) bool {
-	host := (&url.URL{Host: address}).Hostname()
-	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
 // PageURL checks the address of a web page that others link to. Its error never repeats the text, which may hold a login.

@@ -45,9 +45,6 @@ func (c Consumer) Lag() (lag int64) {
 	return lag
 }
 
-// Down reports whether records wait for a consumer that no process runs and no operator has paused.
-func (c Consumer) Down() bool { return c.Members == 0 && c.Lag() > 0 && !c.Paused }
-
 // Consumers returns the consumers that the database knows: first those whose group is missing, and then those whose group has
 // commits on the topic. It leaves out a consumer that an operator has forgotten.
 //
@@ -83,7 +80,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 	if err != nil {
 		errs = append(errs, fmt.Errorf("describe groups: %w", err))
 	}
-	bounds, err := readBounds(ctx, admin, distinct(known, func(c Consumer) string { return c.Topic }))
+	bounds, err := ReadBounds(ctx, admin, distinct(known, func(c Consumer) string { return c.Topic }))
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +90,7 @@ func Consumers(ctx context.Context, db *sql.DB, schema string, client *kgo.Clien
 			errs = append(errs, fmt.Errorf("describe group %s: %w", c.Name, group.Err))
 		}
 		c.Members, c.Group = group.Readers(c.Topic), Members{groups}
-		c.Partitions = progress(kadm.OffsetResponses{c.Topic: committed[c.Name].Fetched[c.Topic]}, bounds)
+		c.Partitions = bounds.Progress(kadm.OffsetResponses{c.Topic: committed[c.Name].Fetched[c.Topic]})
 		if described && group.Err == nil && len(c.Partitions) > 0 {
 			all = append(all, c)
 		}
@@ -125,28 +122,12 @@ func distinct(consumers []Consumer, of func(Consumer) string) []string {
 }
 
 // Members tells which topics the members of some groups read.
-type Members struct{ groups map[string]ask.Group }
-
-// MembersOf describes the groups.
-func MembersOf(ctx context.Context, client *kgo.Client, groups []Group) (Members, error) {
-	if len(groups) == 0 {
-		return Members{}, nil // without names, Kafka's client would describe all groups
-	}
-	var names []string
-	for _, g := range groups {
-		names = append(names, g.Group)
-	}
-	described, err := ask.Kafka(client).DescribeGroups(ctx, names...)
-	if err != nil {
-		return Members{}, fmt.Errorf("describe groups: %w", err)
-	}
-	return Members{described}, nil
-}
+type Members struct{ Groups map[string]ask.Group }
 
 // Read reports whether a member of the group reads the topic.
-func (m Members) Read(group, topic string) bool { return m.groups[group].Readers(topic) > 0 }
+func (m Members) Read(group, topic string) bool { return m.Groups[group].Readers(topic) > 0 }
 
 // Ignore reports whether a group has members, and none of them reads the topic.
 func (m Members) Ignore(group, topic string) bool {
-	return len(m.groups[group].Members) > 0 && m.groups[group].Readers(topic) == 0
+	return len(m.Groups[group].Members) > 0 && m.Groups[group].Readers(topic) == 0
 }

@@ -25,11 +25,11 @@ func (m Members) Dead(group, topic string, heartbeats []Heartbeats) bool {
 		return false // the members' topics are unknown
 	}
 	return slices.ContainsFunc(heartbeats, func(h Heartbeats) bool {
-		return h.consumer == group && h.topic == topic && h.silent > 0 && m.groups[group].Readers(topic) > h.heard
+		return h.consumer == group && h.topic == topic && h.silent > 0 && m.Groups[group].Readers(topic) > h.heard
 	})
 }
 
 // Rebalancing reports whether a group waits for its members. That takes a few seconds, unless one of them is dead or slow.
 func (m Members) Rebalancing(group string) bool {
-	return slices.Contains([]string{"PreparingRebalance", "CompletingRebalance"}, m.groups[group].State)
+	return slices.Contains([]string{"PreparingRebalance", "CompletingRebalance"}, m.Groups[group].State)
 }

@@ -10,10 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/transport/ask"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
@@ -58,77 +55,11 @@ func OpenTransaction(partitions []Partition) (first string, lag int64) {
 // BehindLog reports whether Kafka has deleted records after the committed offset.
 func (p Partition) BehindLog() bool { return p.Committed >= 0 && p.Committed < p.Start }
 
-// ErrNoGroup says that a consumer group does not exist.
-var ErrNoGroup = kind.NotFound.New("no such consumer group")
+// Bounds has the first, the last and the stable offsets of topics.
+type Bounds struct{ starts, ends, stable kadm.ListedOffsets }
 
-// Group says how far a consumer group has read, by topic and partition.
-type Group struct {
-	Group, State string
-	Partitions   []Partition
-}
-
-// Groups returns the progress of consumer groups on the topics for which they have committed offsets. An empty list of names or
-// topics selects all of them. Deleted topics are left out. If a named group does not exist, the error is ErrNoGroup.
-func Groups(ctx context.Context, client *kgo.Client, names, topics []string) ([]Group, error) {
-	admin := ask.Kafka(client)
-	listed, err := admin.ListGroups(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list groups: %w", err)
-	}
-	for _, name := range names {
-		if _, ok := listed[name]; !ok {
-			if nearest := usertext.Nearest(name, listed.Groups()); nearest != "" {
-				return nil, fmt.Errorf("%w: %s. Did you mean %q?", ErrNoGroup, name, nearest)
-			}
-			return nil, fmt.Errorf("%w: %s", ErrNoGroup, name)
-		}
-	}
-	wanted := slices.Compact(slices.Sorted(slices.Values(names)))
-	for _, group := range listed.Sorted() {
-		if len(names) == 0 && (group.ProtocolType == "consumer" || group.ProtocolType == "") {
-			wanted = append(wanted, group.Group)
-		}
-	}
-	if len(wanted) == 0 {
-		return nil, nil
-	}
-	committed := admin.FetchManyOffsets(ctx, wanted...)
-	if err := committed.Error(); err != nil {
-		return nil, fmt.Errorf("committed offsets: %w", err)
-	}
-	read := committed.CommittedPartitions().Topics()
-	read = slices.DeleteFunc(read, func(topic string) bool { return len(topics) > 0 && !slices.Contains(topics, topic) })
-	bounds, err := readBounds(ctx, admin, read)
-	if err != nil {
-		return nil, err
-	}
-	var all []Group
-	for _, name := range wanted {
-		offsets := committed[name].Fetched
-		g := Group{Group: name, State: listed[name].State, Partitions: progress(offsets, bounds)}
-		if len(names) > 0 || len(topics) == 0 || len(g.Partitions) > 0 {
-			all = append(all, g)
-		}
-	}
-	return all, nil
-}
-
-// Existing returns the progress of those named groups that exist.
-func Existing(ctx context.Context, client *kgo.Client, names []string) ([]Group, error) {
-	listed, err := ask.Kafka(client).ListGroups(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list groups: %w", err)
-	}
-	existing := slices.DeleteFunc(listed.Groups(), func(name string) bool { return !slices.Contains(names, name) })
-	if len(existing) == 0 {
-		return nil, nil
-	}
-	return Groups(ctx, client, existing, nil)
-}
-
-type bounds struct{ starts, ends, stable kadm.ListedOffsets }
-
-func readBounds(ctx context.Context, admin *ask.Admin, topics []string) (b bounds, err error) {
+// ReadBounds leaves out a partition that does not exist.
+func ReadBounds(ctx context.Context, admin *ask.Admin, topics []string) (b Bounds, err error) {
 	if len(topics) == 0 {
 		return b, nil
 	}
@@ -156,8 +87,8 @@ func readBounds(ctx context.Context, admin *ask.Admin, topics []string) (b bound
 	return b, nil
 }
 
-// progress covers every partition of each topic that has a committed offset.
-func progress(offsets kadm.OffsetResponses, b bounds) []Partition {
+// Progress covers every partition of each topic that has a committed offset.
+func (b Bounds) Progress(offsets kadm.OffsetResponses) []Partition {
 	var all []Partition
 	for topic := range offsets {
 		for number, end := range b.ends[topic] {

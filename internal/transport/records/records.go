@@ -37,3 +37,6 @@ func (p Partition) OpenTransaction(stable int64) string {
 // TransactionAdvice follows OpenTransaction.
 const TransactionAdvice = "Kafka delivers the later records when that producer commits or aborts, or after its transaction.timeout.ms. " +
 	`To find the producer, run "kafka-transactions.sh describe-producers"`
+
+// Span is the offsets from First to before Below.
+type Span struct{ First, Below int64 }

@@ -18,7 +18,7 @@ import (
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 var (
@@ -179,7 +179,7 @@ func (j *job) examineUncommitted(ctx context.Context, old, own group, earlyf fun
 // resetAdvice says how to give the old group the offsets that it lacks. partitions is a value for --topic of Kafka's tool.
 func (j *job) resetAdvice(partitions string) string {
 	return fmt.Sprintf(`stop its consumers, run "kafka-consumer-groups.sh --bootstrap-server BROKER --group %s --topic %s --reset-offsets --to-latest --execute", `+
-		"and import again. If the old consumer was to read those records, use --to-earliest instead", usertext.ShellWord(j.group), partitions)
+		"and import again. If the old consumer was to read those records, use --to-earliest instead", suggest.ShellWord(j.group), partitions)
 }
 
 // noteUnfinished warns if the old group is named like another consumer of Millrace, whose offsets have passed unfinished events.

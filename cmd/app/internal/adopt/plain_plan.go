@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // planDatabase is the command plan. Unless the flags describe one table, it plans the plain tables as --plain-tables would
@@ -110,7 +110,7 @@ func (j *job) importCommand(all []choice) string {
 		words = append(words, "--broker", j.config.Broker)
 	}
 	for _, key := range j.rules.Keys {
-		words = append(words, "--key", usertext.ShellWord(key))
+		words = append(words, "--key", suggest.ShellWord(key))
 	}
 	if j.rules.AllowKeyChange {
 		words = append(words, "--allow-key-change")

@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 var (
@@ -55,7 +55,7 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source,
 		}
 		who, forget := "No consumer has read", "forget-topic "+r.topic+" --override"
 		if r.consumer != "" {
-			who, forget = `Consumer "`+r.consumer+`" has not finished`, "forget "+usertext.ShellWord(r.consumer)+" --topic "+r.topic
+			who, forget = `Consumer "`+r.consumer+`" has not finished`, "forget "+suggest.ShellWord(r.consumer)+" --topic "+r.topic
 		} else if len(unstarted) > 0 {
 			who = fmt.Sprintf("No consumer of the groups %q has read", unstarted)
 			j.report.notef(`If the groups %q are gone, or their consumers have other names, copy nothing. Only run "millrace retention %s --reason rollback".`,

@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/event"
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -246,7 +246,7 @@ func (j *job) surveyIn(ctx context.Context, tx *sql.Tx, s source) (topics []stri
 	})
 	if plain > 0 && len(topics) == 0 {
 		j.report.problemf("Table %s has %d pending rows from offset %d on that are plain messages, not envelopes of the forwarder. "+
-			"Name their topic: --table %s --plain-topic TOPIC.", s.quoted, plain, firstPlain, usertext.ShellWord(s.quoted))
+			"Name their topic: --table %s --plain-topic TOPIC.", s.quoted, plain, firstPlain, suggest.ShellWord(s.quoted))
 	} else if plain > 0 {
 		j.report.problemf("Table %s, offset %d (%d such rows): it is not an envelope of the forwarder, as other rows are. Repair or delete these rows.",
 			s.quoted, firstPlain, plain)

@@ -10,12 +10,13 @@ import (
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/internal/status/progress"
 )
 
 // markForeign marks the groups that are no consumers of the database, because a cluster also has the groups of other services. It also
 // marks the topics that a consumer no longer reads.
-func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []progress.Group) error {
+func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []grouplag.Group) error {
 	consumers, err := progress.ConsumerNames(ctx, db, schema)
 	if err != nil {
 		return err
@@ -28,12 +29,12 @@ func (r *lagReport) markForeign(ctx context.Context, db *sql.DB, schema string, 
 
 // markDropped marks the topics for which an operator has forgotten a consumer. A consumer that still reads such a topic may be stuck on
 // it, so its lag stays in the first table.
-func (r *lagReport) markDropped(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []progress.Group) error {
-	forgotten, err := progress.ReadForgotten(ctx, db, schema)
+func (r *lagReport) markDropped(ctx context.Context, db *sql.DB, schema string, client *kgo.Client, groups []grouplag.Group) error {
+	forgotten, err := grouplag.ReadForgotten(ctx, db, schema)
 	if err != nil || len(forgotten) == 0 {
 		return err
 	}
-	members, err := progress.MembersOf(ctx, client, groups)
+	members, err := grouplag.MembersOf(ctx, client, groups)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 // helpLabel matches the start of an indented help line, up to the gap before its description.
@@ -41,7 +41,7 @@ func showHelp(cmd *cobra.Command, _ []string) {
 
 // DidYouMean returns a sentence with the nearest name, to append to a sentence. It returns "" if no name is close.
 func DidYouMean(word string, names []string) string {
-	if nearest := usertext.Nearest(word, names); nearest != "" {
+	if nearest := suggest.Nearest(word, names); nearest != "" {
 		return fmt.Sprintf(" Did you mean %q?", nearest)
 	}
 	return ""
@@ -73,7 +73,7 @@ func unknownCommand(group *cobra.Command, args []string) error {
 	}
 	for _, commands := range [][]*cobra.Command{group.Commands(), group.Root().Commands(), below(group.Root())} {
 		var meant []string
-		nearest := usertext.Nearest(args[0], commandNames(commands))
+		nearest := suggest.Nearest(args[0], commandNames(commands))
 		for _, cmd := range commands {
 			// A name that exists elsewhere is no typing mistake: "replay" does not mean "relay".
 			misspelt := cmd.Name() == nearest && !slices.Contains(commandNames(below(group.Root())), args[0])
@@ -133,7 +133,7 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 			meant = append(meant, other.CommandPath()+" "+args[0])
 		}
 	}
-	if nearest := usertext.Nearest(args[0], commandNames(cmd.Commands())); nearest != "" {
+	if nearest := suggest.Nearest(args[0], commandNames(cmd.Commands())); nearest != "" {
 		meant = []string{cmd.CommandPath() + " " + nearest}
 	}
 	return fmt.Errorf("%q takes only flags, but got %q.%s", cmd.CommandPath(), args[0], try(meant))

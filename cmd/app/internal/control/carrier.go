@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/internal/admin/switchover"
-	"github.com/millrace-go/millrace/internal/carriers"
+	"github.com/millrace-go/millrace/internal/carriers/replication"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/kafka"
 )
@@ -40,7 +40,7 @@ func showCarrier(t table.Writer, s carrier.Status) {
 	if s.Since != nil {
 		t.AppendRow(table.Row{"since", s.Since.Format(time.RFC3339)})
 	}
-	if s.Carrier == carriers.Debezium {
+	if s.Carrier == replication.Debezium {
 		t.AppendRows([]table.Row{
 			{"publication", s.Publication},
 			{"slot", fmt.Sprintf("%s, %s, %d bytes behind", s.Slot, s.SlotState, s.SlotLagBytes)},
@@ -70,7 +70,7 @@ The database role must own the outbox, and have REPLICATION and CREATE on the da
 
 Exit code 6: an obstacle, or nothing to do.`,
 		Args:      command.ExactArgs(1),
-		ValidArgs: []string{carriers.Debezium, carriers.Relay},
+		ValidArgs: []string{replication.Debezium, replication.Relay},
 	}
 	change := c.defineChange(cmd)
 	var wanted switchover.SwitchConfig
@@ -78,11 +78,11 @@ Exit code 6: an obstacle, or nothing to do.`,
 	cmd.Flags().StringVar(&wanted.Slot, "slot", "", "the connector's slot.name; default: the recorded one, or SCHEMA_outbox")
 	cmd.Flags().DurationVar(&wanted.Timeout, "timeout", time.Minute, "how long to wait for open transactions")
 	cmd.RunE = c.Run(func(cmd *cobra.Command, args []string) error {
-		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.DryRun; wanted.To != carriers.Debezium && wanted.To != carriers.Relay {
+		if wanted.To, wanted.DryRun = usertext.Word(args[0]), change.DryRun; wanted.To != replication.Debezium && wanted.To != replication.Relay {
 			return command.Usage(fmt.Errorf("%q is no carrier: use debezium or relay", args[0]))
 		}
 		c.Resume = `Look at "millrace carrier status", and run the command again.`
-		need := command.Need{Postgres: true, Tables: true, Kafka: wanted.To == carriers.Debezium}
+		need := command.Need{Postgres: true, Tables: true, Kafka: wanted.To == replication.Debezium}
 		return c.WithDatabase(cmd, need, func(ctx context.Context, db *sql.DB, settings config.Config, _ *command.Services) error {
 			if err := completeSwitch(ctx, &wanted, settings); err != nil {
 				return err
@@ -100,7 +100,7 @@ Exit code 6: an obstacle, or nothing to do.`,
 // completeSwitch adds the settings to the flags.
 func completeSwitch(ctx context.Context, wanted *switchover.SwitchConfig, settings config.Config) (err error) {
 	wanted.Schema, wanted.Partitioner = settings.Schema, kafka.Partitioner(settings.Kafka.Partitioner)
-	if wanted.To == carriers.Relay {
+	if wanted.To == replication.Relay {
 		return command.Usage(wanted.Validate())
 	}
 	if wanted.Kafka, err = command.Connection(settings.Kafka); err != nil {
@@ -130,7 +130,7 @@ func showSwitch(t table.Writer, s switchover.Switched) {
 	switch {
 	case !s.Changed:
 		outcome = "stays " + s.From
-	case s.From == s.To && s.To == carriers.Debezium:
+	case s.From == s.To && s.To == replication.Debezium:
 		outcome = "given its publication and slot again"
 	case s.From == s.To:
 		outcome = "rid of what Debezium had left"

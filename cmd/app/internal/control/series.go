@@ -11,8 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
+	"github.com/millrace-go/millrace/internal/admin/timers"
 	"github.com/millrace-go/millrace/internal/chores"
-	"github.com/millrace-go/millrace/internal/status/timers"
+	"github.com/millrace-go/millrace/internal/status/unfinished"
 )
 
 type seriesReport struct {
@@ -52,7 +53,7 @@ If several overdue series have the key, choose one with --topic and --type.
 Exit codes: 5 no such overdue series, 6 the series has changed meanwhile.`,
 		Args: command.ExactArgs(1),
 	}
-	filter, change := timers.Filter{State: timers.Overdue}, c.defineChange(cmd)
+	filter, change := timers.Filter{State: unfinished.Overdue}, c.defineChange(cmd)
 	cmd.Flags().StringVar(&filter.Topic, "topic", "", "the series' topic")
 	cmd.Flags().StringVar(&filter.EventType, "type", "", "the series' event type")
 	return c.onDatabase(cmd, func(ctx context.Context, db *sql.DB, schema string, args []string) error {

@@ -26,7 +26,6 @@ import (
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/format/connstring"
-	"github.com/millrace-go/millrace/internal/format/usertext"
 	"github.com/millrace-go/millrace/internal/tools/service"
 	"github.com/millrace-go/millrace/migrations"
 )
@@ -118,7 +117,7 @@ func checkLocal(cmd *cobra.Command, c config.Config) error {
 		return command.Usage(err)
 	}
 	const remedy = "is not on this machine: unset %s, or name it with --%s if you mean it"
-	if !cmd.Flags().Changed("database-url") && !usertext.Loopback(net.JoinHostPort(server.Host, "0")) && !strings.HasPrefix(server.Host, "/") {
+	if !cmd.Flags().Changed("database-url") && !connstring.Loopback(net.JoinHostPort(server.Host, "0")) && !strings.HasPrefix(server.Host, "/") {
 		host := server.Host
 		if parsed, err := connstring.Parse(c.DatabaseURL); err != nil || parsed.Doubt != nil {
 			host = "that address" // its host may be a part of the password
@@ -126,7 +125,7 @@ func checkLocal(cmd *cobra.Command, c config.Config) error {
 		return command.Usage(fmt.Errorf("PostgreSQL at %s "+remedy, host, "MILLRACE_DATABASE_URL", "database-url"))
 	}
 	for _, broker := range c.Kafka.Brokers {
-		if !cmd.Flags().Changed("kafka-brokers") && !usertext.Loopback(broker) {
+		if !cmd.Flags().Changed("kafka-brokers") && !connstring.Loopback(broker) {
 			return command.Usage(fmt.Errorf("Kafka at %s "+remedy, broker, "MILLRACE_KAFKA_BROKERS", "kafka-brokers"))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/millrace-go/millrace/cmd/app/internal/broker"
 	"github.com/millrace-go/millrace/cmd/app/internal/command"
 	"github.com/millrace-go/millrace/config"
-	"github.com/millrace-go/millrace/internal/status/progress"
+	"github.com/millrace-go/millrace/internal/admin/grouplag"
 	"github.com/millrace-go/millrace/kafka"
 )
 
@@ -49,11 +49,11 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 	for i, c := range consumers {
 		byName[c.Name], g.known[c.Name] = &consumers[i], cmp.Or(g.known[c.Name], &group{})
 	}
-	all, err := progress.Existing(ctx, g.client, slices.Collect(maps.Keys(byName)))
+	all, err := grouplag.Existing(ctx, g.client, slices.Collect(maps.Keys(byName)))
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(all, func(a, b progress.Group) int { return g.known[a.Group].agedAt.Compare(g.known[b.Group].agedAt) })
+	slices.SortFunc(all, func(a, b grouplag.Group) int { return g.known[a.Group].agedAt.Compare(g.known[b.Group].agedAt) })
 	now, ages := time.Now(), 0
 	for _, group := range all {
 		if len(group.Partitions) == 0 { // nothing is committed, so Kafka does not say what the group reads
@@ -80,8 +80,8 @@ func (g *groups) read(ctx context.Context, consumers []consumer) error {
 }
 
 // oldest returns the age of the group's oldest uncommitted record, or nil if no record could be read in time.
-func (g *groups) oldest(ctx context.Context, group progress.Group) (milliseconds *int64, err error) {
-	times, err := progress.FirstTimes(ctx, g.client, group.Partitions)
+func (g *groups) oldest(ctx context.Context, group grouplag.Group) (milliseconds *int64, err error) {
+	times, err := grouplag.FirstTimes(ctx, g.client, group.Partitions)
 	for _, at := range times {
 		if age := max(0, time.Since(at).Milliseconds()); milliseconds == nil || age > *milliseconds {
 			milliseconds = &age

@@ -14,6 +14,7 @@ import (
 
 	"github.com/millrace-go/millrace/config"
 	"github.com/millrace-go/millrace/console"
+	"github.com/millrace-go/millrace/internal/format/connstring"
 	"github.com/millrace-go/millrace/internal/format/usertext"
 )
 
@@ -101,8 +102,8 @@ func (l *login) checkWithoutPassword(r *http.Request) *refusal {
 	}
 	// Any web page can point its own name at 127.0.0.1. The browser then treats the console as part of that page's site, and lets
 	// the page set any header.
-	local := usertext.Loopback(l.Listen) || !l.ReadOnly && peer(r).IsLoopback()
-	if local && !usertext.Loopback(r.Host) {
+	local := connstring.Loopback(l.Listen) || !l.ReadOnly && peer(r).IsLoopback()
+	if local && !connstring.Loopback(r.Host) {
 		return &refusal{http.StatusForbidden, "Open the console at localhost or 127.0.0.1. For other names, set MILLRACE_CONSOLE_PASSWORD."}
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/database/commandconn"
 	"github.com/millrace-go/millrace/lab"
 )
 
@@ -55,7 +55,7 @@ func committed(ctx context.Context, t *turn) error {
 	if err := t.write(ctx); err != nil { // its process has ended, and so have its connections
 		return err
 	}
-	reopened := sql.OpenDB(postgres.CommandConnector{Address: t.dsn})
+	reopened := sql.OpenDB(commandconn.Connector{Address: t.dsn})
 	defer reopened.Close()
 	shared := t.db
 	t.db = reopened

@@ -1,12 +1,11 @@
-package postgres
+// Package commandconn opens the connections of the millrace command.
+package commandconn
 
 import (
 	"context"
 	"database/sql/driver"
 	"errors"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,22 +13,24 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// CommandConnector opens the connections of the millrace command, with pgx. They work behind a pooler in transaction mode, and their
-// statements end at most Grace after their context. It reads the address as ParsePool does, with its files, for each connection.
-type CommandConnector struct {
+// Connector opens connections with pgx. They work behind a pooler in transaction mode, and their
+// statements end at most postgres.Grace after their context. It reads the address as postgres.ParsePool does, with its files, for each connection.
+type Connector struct {
 	Address string
-	Login   ReadLogin
+	Login   postgres.ReadLogin
 }
 
 // Driver implements driver.Connector.
-func (CommandConnector) Driver() driver.Driver { return stdlib.GetDefaultDriver() }
+func (Connector) Driver() driver.Driver { return stdlib.GetDefaultDriver() }
 
 // Connect implements driver.Connector.
-func (c CommandConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	config, err := PrepareLogin(ctx, c.Address, func(ctx context.Context, config *pgx.ConnConfig) error {
-		return errors.Join(c.Login.Into(ctx, &config.User, &config.Password), useStandardText(config.RuntimeParams))
+func (c Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	config, err := postgres.PrepareLogin(ctx, c.Address, func(ctx context.Context, config *pgx.ConnConfig) error {
+		return errors.Join(c.Login.Into(ctx, &config.User, &config.Password), postgres.UseStandardText(config.RuntimeParams))
 	})
 	if err != nil {
 		return nil, err
@@ -38,11 +39,11 @@ func (c CommandConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	config.DefaultQueryExecMode, config.DescriptionCacheCapacity = pgx.QueryExecModeCacheDescribe, descriptions
 	// By default, pgx cancels a statement in the background. An interrupted command would exit first, and leave the statement running.
 	config.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
-		return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: Grace}
+		return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: postgres.Grace}
 	}
 	opened, err := stdlib.GetConnector(*config).Connect(ctx)
 	if err != nil {
-		return nil, ExplainLogin(c.Address, inOneLine(err))
+		return nil, postgres.ExplainLogin(c.Address, postgres.InOneLine(err))
 	}
 	conn := commandConn{opened.(*stdlib.Conn)}
 	inUTC := &pgtype.TimestamptzCodec{ScanLocation: time.UTC} // so that output does not depend on the operator's machine
@@ -75,38 +76,4 @@ func (commandConn) CheckNamedValue(argument *driver.NamedValue) error {
 	}
 	argument.Value = value
 	return nil
-}
-
-// loginError is a failed login of pgx with a shorter text.
-type loginError struct {
-	error
-	text string
-}
-
-func (e loginError) Error() string { return e.text }
-
-func (e loginError) Unwrap() error { return e.error }
-
-// inOneLine lists each cause of a failed login once. pgx has a line for each attempt. With sslmode=prefer, it also lists that a server
-// has no TLS, although the attempt without TLS has the cause.
-func inOneLine(err error) error {
-	login, ok := errors.AsType[*pgconn.ConnectError](err)
-	if !ok {
-		return err
-	}
-	optional := !requiresTLS(sslModeOf(login.Config))
-	var causes []string
-	for line := range strings.SplitSeq(login.Unwrap().Error(), "\n") {
-		if _, dial, found := strings.Cut(line, ": dial error: "); found {
-			line = dial // it has the address too
-		}
-		line = strings.Replace(line, "failed to write startup message: write failed: tls: ", "tls: ", 1) // the first write shakes hands
-		if !slices.Contains(causes, line) && (!optional || !strings.HasSuffix(line, refusedTLS)) {
-			causes = append(causes, line)
-		}
-	}
-	if len(causes) == 0 {
-		return err
-	}
-	return loginError{err, strings.Join(causes, "; ")}
 }

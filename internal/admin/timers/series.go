@@ -13,30 +13,11 @@ import (
 )
 
 var (
-	//go:embed sql/series_count.sql
-	seriesCountSQL string
 	//go:embed sql/series_list.sql
 	seriesListSQL string
 	//go:embed sql/series_forget.sql
 	seriesForgetSQL string
 )
-
-// SeriesTotals has the number of series in each state, and how long ago the oldest missing tick was due.
-type SeriesTotals struct {
-	Waiting, Overdue int64
-	OverdueFor       time.Duration
-}
-
-// CountSeries counts all series. A relay's rights suffice.
-func CountSeries(ctx context.Context, db postgres.Querier, schema string) (t SeriesTotals, err error) {
-	var seconds int64
-	err = postgres.QueryRow(ctx, db, postgres.Statement(seriesCountSQL, schema), series.Patience.Seconds()).Scan(&t.Waiting, &t.Overdue, &seconds)
-	if err != nil {
-		return SeriesTotals{}, fmt.Errorf("count series: %w", err)
-	}
-	t.OverdueFor = time.Duration(seconds) * time.Second
-	return t, nil
-}
 
 // Series is a recurring event. The command "timers list" prints it as JSON.
 type Series struct {

@@ -1,4 +1,5 @@
-package usertext
+// Package suggest helps a message to offer a remedy: the name that was probably meant, or a command to paste.
+package suggest
 
 import "strings"
 

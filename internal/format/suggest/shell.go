@@ -1,4 +1,4 @@
-package usertext
+package suggest
 
 import (
 	"fmt"

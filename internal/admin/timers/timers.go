@@ -1,5 +1,4 @@
-// Package timers counts, lists and cancels the timers that have not fired, and the series. Metrics, commands, console and test kit
-// share it, so that all give the same answer.
+// Package timers lists and cancels the timers that have not fired, and the series.
 package timers
 
 import (
@@ -13,46 +12,15 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/status/unfinished"
 )
 
 var (
-	//go:embed sql/count.sql
-	countSQL string
 	//go:embed sql/list.sql
 	listSQL string
 	//go:embed sql/cancel.sql
 	cancelSQL string
 )
-
-// The states of a timer.
-const (
-	Waiting = "waiting" // its time has not come
-	Overdue = "overdue" // no relay runs, or a transaction holds the timer or its aggregate
-	Refused = "refused" // the outbox did not take its event
-)
-
-// patience is how long a timer may be overdue before a person should look.
-const patience = time.Minute
-
-// Totals has the number of timers in each state, and how long ago the oldest were due.
-type Totals struct {
-	Waiting, Overdue, Refused int64
-	OverdueFor, RefusedFor    time.Duration
-}
-
-// Late reports whether a timer has been overdue for longer than a busy relay explains.
-func (t Totals) Late() bool { return t.OverdueFor > patience }
-
-// Count counts up to most timers of each state, or with 0 all. A relay's rights suffice.
-func Count(ctx context.Context, db postgres.Querier, schema string, most int) (t Totals, err error) {
-	var overdue, refused float64
-	err = postgres.QueryRow(ctx, db, postgres.Statement(countSQL, schema), most).Scan(&t.Waiting, &t.Overdue, &t.Refused, &overdue, &refused)
-	if err != nil {
-		return Totals{}, fmt.Errorf("count timers: %w", err)
-	}
-	t.OverdueFor, t.RefusedFor = time.Duration(overdue*float64(time.Second)), time.Duration(refused*float64(time.Second))
-	return t, nil
-}
 
 // Timer is a timer without the content of its event. The command "timers list" prints it as JSON.
 type Timer struct {
@@ -73,7 +41,7 @@ func (t Timer) String() string {
 }
 
 // Place returns the timer's place in a listing.
-func (t Timer) Place() Place { return Place{t.State == Refused, t.DueAt, t.ID} }
+func (t Timer) Place() Place { return Place{t.State == unfinished.Refused, t.DueAt, t.ID} }
 
 // Filter selects timers. An empty field matches all.
 type Filter struct {

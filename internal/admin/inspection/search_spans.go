@@ -1,4 +1,4 @@
-package records
+package inspection
 
 import (
 	"cmp"
@@ -10,18 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/transport/ask"
+	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
 // untilMargin is how many offsets after the end of a period are read too, because timestamps grow only roughly with offsets.
 const untilMargin = 10_000
 
-// Span is the offsets from First to before Below.
-type Span struct{ First, Below int64 }
-
 // Spans returns the offsets that hold a period's records, for each partition that has any. Each ends at its stable offset or
 // before. A zero time is no limit. Spans leaves out a topic that does not exist. refused has the reason for each topic
 // that Kafka does not describe.
-func Spans(ctx context.Context, options []kgo.Opt, topics []string, since, until time.Time) (spans map[Partition]Span, refused map[string]error, err error) {
+func Spans(ctx context.Context, options []kgo.Opt, topics []string, since, until time.Time) (spans map[records.Partition]records.Span, refused map[string]error, err error) {
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return nil, nil, err
@@ -30,7 +28,7 @@ func Spans(ctx context.Context, options []kgo.Opt, topics []string, since, until
 	if err := ask.Ping(ctx, client); err != nil {
 		return nil, nil, err
 	}
-	spans, refused = map[Partition]Span{}, map[string]error{}
+	spans, refused = map[records.Partition]records.Span{}, map[string]error{}
 	for _, topic := range topics {
 		switch err := addSpans(ctx, ask.Kafka(client), spans, topic, since, until); {
 		case ctx.Err() != nil:
@@ -42,7 +40,7 @@ func Spans(ctx context.Context, options []kgo.Opt, topics []string, since, until
 	return spans, refused, nil
 }
 
-func addSpans(ctx context.Context, admin *ask.Admin, spans map[Partition]Span, topic string, since, until time.Time) error {
+func addSpans(ctx context.Context, admin *ask.Admin, spans map[records.Partition]records.Span, topic string, since, until time.Time) error {
 	ends, err := admin.ListStableOffsets(ctx, topic)
 	if err := cmp.Or(err, ends.Error()); err != nil {
 		return err
@@ -62,8 +60,8 @@ func addSpans(ctx context.Context, admin *ask.Admin, spans map[Partition]Span, t
 		return err
 	}
 	for n, end := range ends[topic] {
-		if span := (Span{starts[topic][n].Offset, min(end.Offset, later[topic][n].Offset+untilMargin)}); span.First < span.Below {
-			spans[Partition{topic, n}] = span
+		if span := (records.Span{First: starts[topic][n].Offset, Below: min(end.Offset, later[topic][n].Offset+untilMargin)}); span.First < span.Below {
+			spans[records.Partition{Topic: topic, Number: n}] = span
 		}
 	}
 	return nil

@@ -1,11 +1,11 @@
-package progress
+package grouplag
 
 import (
 	"context"
 	"fmt"
 
 	"github.com/millrace-go/millrace/internal/database/postgres"
-	"github.com/millrace-go/millrace/internal/format/usertext"
+	"github.com/millrace-go/millrace/internal/format/suggest"
 )
 
 const forgottenSQL = `select consumer, topic from {{schema}}.inbox_consumer where gone`
@@ -13,7 +13,7 @@ const forgottenSQL = `select consumer, topic from {{schema}}.inbox_consumer wher
 // ForgetCommand returns the command that ends a topic's wait for a consumer. Without the topic, that command would also release the
 // events of the topics that the consumer still reads.
 func ForgetCommand(consumer, topic string) string {
-	return "millrace retention forget " + usertext.ShellWord(consumer) + " --topic " + usertext.ShellWord(topic) + " --reason R"
+	return "millrace retention forget " + suggest.ShellWord(consumer) + " --topic " + suggest.ShellWord(topic) + " --reason R"
 }
 
 // Forgotten has the topics for which an operator has forgotten a consumer. Kafka keeps the group's offsets of such a topic for days.

@@ -1,4 +1,4 @@
-package transport_test
+package admin_test
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/millrace-go/millrace/internal/admin/inspection"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
@@ -20,7 +21,7 @@ func TestAReaderGetsWhatAConsumerGets(t *testing.T) {
 	}
 	reader := records.Reader{Options: []kgo.Opt{kgo.SeedBrokers(brokers...)}, Patience: time.Minute}
 	read := func() (values []string) {
-		spans, refused, err := records.Spans(t.Context(), reader.Options, []string{topic}, time.Time{}, time.Time{})
+		spans, refused, err := inspection.Spans(t.Context(), reader.Options, []string{topic}, time.Time{}, time.Time{})
 		require.NoError(t, err)
 		require.Empty(t, refused)
 		require.NoError(t, reader.Read(t.Context(), spans, func(r *kgo.Record) error {

@@ -1,4 +1,4 @@
-package progress
+package grouplag
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/millrace-go/millrace/internal/status/progress"
 	"github.com/millrace-go/millrace/internal/transport/records"
 )
 
@@ -22,21 +23,21 @@ type TopicPartition struct {
 // FirstTimes returns the timestamp of the first waiting record of each partition: the next one that a consumer gets, or else the first of
 // an open transaction. It leaves out partitions that have no such record, and partitions that it could not read before ctx ended. It
 // opens clients with the options of model.
-func FirstTimes(ctx context.Context, model *kgo.Client, partitions []Partition) (map[TopicPartition]time.Time, error) {
-	times, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Written()), partitions, func(p Partition) records.Span {
+func FirstTimes(ctx context.Context, model *kgo.Client, partitions []progress.Partition) (map[TopicPartition]time.Time, error) {
+	times, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Written()), partitions, func(p progress.Partition) records.Span {
 		return records.Span{First: max(p.Next(), p.Stable()), Below: p.End}
 	})
 	if err != nil {
 		return nil, err
 	}
-	readable, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Committed()), partitions, func(p Partition) records.Span {
+	readable, err := firstTimes(ctx, slices.Concat(model.Opts(), records.Committed()), partitions, func(p progress.Partition) records.Span {
 		return records.Span{First: p.Next(), Below: p.Stable()}
 	})
 	maps.Copy(times, readable)
 	return times, err
 }
 
-func firstTimes(ctx context.Context, options []kgo.Opt, partitions []Partition, spanOf func(Partition) records.Span) (map[TopicPartition]time.Time, error) {
+func firstTimes(ctx context.Context, options []kgo.Opt, partitions []progress.Partition, spanOf func(progress.Partition) records.Span) (map[TopicPartition]time.Time, error) {
 	from, open := map[string]map[int32]kgo.Offset{}, map[TopicPartition]int64{}
 	for _, p := range partitions {
 		span := spanOf(p)

@@ -20,25 +20,8 @@ import (
 //go:embed sql/list.sql
 var listSQL string
 
-const countSQL = `select consumer, count(*) from (select consumer from {{schema}}.external_unknown limit 100000) u group by consumer order by consumer limit $1::integer`
-
 // ErrChanged means that a call is no longer unknown.
 var ErrChanged = errors.New("the call has an outcome by now, or its event is being attempted again")
-
-// Total is the number of a consumer's unknown calls.
-type Total struct {
-	Consumer string
-	Calls    int64
-}
-
-// Count returns the totals of up to limit consumers. A relay's rights suffice.
-func Count(ctx context.Context, db postgres.Querier, schema string, limit int) ([]Total, error) {
-	totals, err := postgres.Collect(ctx, db, func(t *Total) []any { return []any{&t.Consumer, &t.Calls} }, postgres.Statement(countSQL, schema), limit)
-	if err != nil {
-		return nil, fmt.Errorf("count unknown calls: %w", err)
-	}
-	return totals, nil
-}
 
 // Call is a call with an unknown outcome. The command "calls list" prints it as JSON.
 type Call struct {

@@ -1,22 +1,18 @@
-package carriers
+// Package replication reads the state of the publication and the slot through which Debezium gets the outbox.
+package replication
 
 import (
 	"context"
 	_ "embed"
-	"encoding/json"
 	"fmt"
 	"time"
 
+	"github.com/millrace-go/millrace/internal/carriers"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 //go:embed sql/status.sql
 var statusSQL string
-
-// UnsettledSQL begins a statement about the events that have no receipt.
-//
-//go:embed sql/unsettled.sql
-var UnsettledSQL string
 
 // The carriers.
 const (
@@ -65,22 +61,13 @@ type Facts struct {
 func ReadFacts(ctx context.Context, db postgres.Querier, schema, publication, slot string) (f Facts, err error) {
 	const suffix, maxName = "_outbox", 63
 	name := schema[:min(len(schema), maxName-len(suffix))] + suffix
-	if err := ScanJSON(postgres.QueryRow(ctx, db, postgres.Statement(statusSQL, schema), publication, slot, name), &f); err != nil {
+	if err := carriers.ScanJSON(postgres.QueryRow(ctx, db, postgres.Statement(statusSQL, schema), publication, slot, name), &f); err != nil {
 		return f, err
 	}
 	if f.Since != nil {
 		f.Since = new(f.Since.UTC())
 	}
 	return f, nil
-}
-
-// ScanJSON decodes the only column of a row.
-func ScanJSON(row postgres.Row, into any) error {
-	var text []byte
-	if err := row.Scan(&text); err != nil {
-		return err
-	}
-	return json.Unmarshal(text, into)
 }
 
 // Carries reports whether Debezium is the carrier, and a connector would get every event that is written now.
