@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/consumer/takenuuid"
 	engine "github.com/millrace-go/millrace/internal/inbox"
 )
@@ -52,8 +53,12 @@ func (e Event) inner() engine.Event {
 }
 
 // of is inner for a call whose context may be that of the event's message, where middleware.IDFromUUID may have left its mark.
+//
+// A handler may also pass its own event to a second inbox. After its ack, that event does not come again for either, so a late success
+// must count in both.
 func (e Event) of(ctx context.Context) engine.Event {
 	inner := e.inner()
 	inner.PerTopicID = takenuuid.In(ctx).PerTopicID()
+	inner.Terms.Acked = txcontext.AckOf(ctx, e.Consumer, e.ID)
 	return inner
 }

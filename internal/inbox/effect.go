@@ -186,6 +186,7 @@ func (t *effectTx) newRun(ctx context.Context, e *Event, budget time.Duration) *
 	run.scope.Pool = t.store.db
 	run.scope.Rows = &run.queuedRows
 	run.scope.Handler.Consumer, run.scope.Handler.Schema = e.Consumer, t.store.schema
+	run.scope.Handler.Acked = e.Terms.Acked
 	withTx := run.scope.Begin(ctx, access)
 	watched, endWatch := run.ack.begin(withTx, e.Terms.Acked)
 	limited, cancel := context.WithTimeout(watched, run.allowed)

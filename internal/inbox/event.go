@@ -49,7 +49,7 @@ type Event struct {
 	// event's, and the Store returns ErrOtherTopic.
 	PerTopicID string
 
-	// Only the consumer's core sets the next fields, each for a single call of the Store.
+	// Users cannot set the next fields, each of which holds for a single call of the Store.
 
 	// Terms are the conditions under which Once may begin the transaction and run the effect.
 	Terms admission.Terms
