@@ -20,15 +20,15 @@ type Change[R any] struct {
 	preview func(context.Context) (Preview[R], error)
 	apply   func(ctx context.Context, confirm string, by inbox.By) (R, error)
 
-	// explain adds what only a person reads. It is optional, and Apply never waits for it.
+	// explain is optional. It adds warnings and counts of errors to a preview. Apply never calls it, because it can be slow.
 	explain func(context.Context, *Preview[R]) error
 }
 
 // Preview says what a Change would do.
 type Preview[R any] struct {
-	// Count is how many events would change. It is 1 for a pause or a job.
+	// Count is how many events would change. It is 1 for a correction, a pause or a job.
 	Count int64
-	// Confirm names those events. Pass it to Apply. The command takes it as --confirm.
+	// Confirm identifies those events. Pass it to Apply. The command takes it as --confirm.
 	Confirm string
 	// Warnings say how the change can do harm, or miss its aim.
 	Warnings []string

@@ -13,12 +13,13 @@
 // Package admintype has the filters, requests and rows. A service imports neither package.
 package admin
 
-// The names of the files say what they change:
+// The files, by subject:
 //
 //	client, change, errors  what all share
 //	read                    lists, single events and traces
 //	inbox, correct, replay  a consumer's failed events, and its pause
 //	outbox*                 the events that a relay has parked, its pauses, and where it sends
 //	refill*, repair*        events that a consumer or a topic lacks
+//	ledger                  what refills and repairs share
 //	explain                 findings of a reconciliation that you accept
 //	job*                    replays, refills and repairs while they run

@@ -26,7 +26,7 @@ const (
 	Unreachable = Kind(kind.Unreachable) // PostgreSQL or the broker did not answer: try again
 )
 
-// KindOf returns the kind of an error of Millrace. If err joins several, it returns the first in the order of the constants.
+// KindOf returns the kind of an error of Millrace. If err has several kinds, KindOf returns the first of the constants.
 func KindOf(err error) Kind {
 	for _, k := range []Kind{Invalid, Partly, NotFound, Conflict, Unreachable} {
 		if errors.Is(err, kind.Kind(k)) {

@@ -49,6 +49,7 @@ func (c *Client) Assign(events admintype.Selection, owner string) Change[[]admin
 	})
 }
 
+// inInbox makes the Change of a consumer's events. Its preview also counts their errors.
 func (c *Client) inInbox(
 	events admintype.Selection, do func(context.Context, inboxstore.Operation, engine.By) ([]admintype.InboxChange, error),
 ) Change[[]admintype.InboxChange] {

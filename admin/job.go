@@ -103,7 +103,7 @@ func (c *Client) readJobs(ctx context.Context, statement string, id any, limit i
 	return jobs, err
 }
 
-// findJob needs rights only on the job's own kind, so a role that repairs can stop its repair.
+// findJob needs privileges only on the job's own kind, so a role that repairs can stop its repair.
 func (c *Client) findJob(ctx context.Context, id string) (Job, error) {
 	parsed, err := uuid.Parse(id)
 	if err != nil {

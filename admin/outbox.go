@@ -125,6 +125,7 @@ func (c *Client) AssignParked(events ParkedSelection, owner string) Change[[]adm
 // outboxEdit is the only action that requires a reason.
 const outboxEdit = "edit"
 
+// inOutbox makes the Change of parked events. rule sets the After of each event, or says why the event stays unchanged.
 func (c *Client) inOutbox(action string, events ParkedSelection, invalid error, rule func(*outboxstore.Target) error) Change[[]admintype.OutboxChange] {
 	if len(events.EventIDs) > admintype.MaxParked {
 		invalid = errors.Join(invalid, fmt.Errorf("EventIDs are more than %d", admintype.MaxParked))

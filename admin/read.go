@@ -51,7 +51,7 @@ func (c *Client) Written(ctx context.Context, eventID string) (admintype.EventDe
 type Found struct {
 	// EventIDs has the ids of the events, and then those that timers have yet to write. Pass one to Trace.
 	EventIDs []string
-	// ByStart says that nothing has the text itself, and that the ids only start with it.
+	// ByStart says that the text has no exact match, so EventIDs has the ids that start with it.
 	ByStart bool
 	// Incomplete says that there may be further matches. The command "millrace event search" reads further.
 	Incomplete bool

@@ -29,16 +29,16 @@ var snapshotPattern = regexp.MustCompile(`^\d{1,19}:\d{1,19}:(\d{1,19}(,\d{1,19}
 type RefillRequest struct {
 	// Consumer names the consumer whose inbox is filled. It is required.
 	Consumer string
-	// Peer names the consumer's database among Config.Ledger.Peers. The default is this database. Refill needs the rights of an operator
-	// there, and its preview those of a peer. The job and the audit entry stay in this database.
+	// Peer names the consumer's database among Config.Ledger.Peers. The default is this database. Refill needs an operator's
+	// privileges there, and its preview those of a peer. The job and the audit entry stay in this database.
 	Peer string
 	// Topic is the topic that the events were sent to. It is required.
 	Topic string
 	// Ranges limits the refill to these offsets, such as those from kafka.SubscriberConfig.OnLost. The default is all events,
 	// including those with an unknown offset.
 	Ranges []ledger.OffsetRange
-	// NotReceived limits the refill to the consumer's findings of reconciliation.KindNotReceived. It replaces Ranges on a broker without offsets,
-	// and excludes Ranges, Skipped, New and Peer. No archive is read, because retention keeps these events.
+	// NotReceived limits the refill to the consumer's findings of the kind "not_received". It replaces Ranges on a broker without
+	// offsets, and excludes Ranges, Skipped, New and Peer. No archive is read, because retention keeps these events.
 	NotReceived bool
 	// Skipped selects the events that the consumer has skipped because it had no route for them, instead of those that it never
 	// received. It excludes New and Ranges. Later events of their keys may have taken effect already. Erased events are dismissed.
@@ -55,7 +55,8 @@ type RefillRequest struct {
 	// Since and Until need Handled. Until is required, and must be in the past by the database's clock. Handling an event again moves
 	// it out of the period, so a second call with the same Until adds no effect. The default of Since is the oldest inbox row.
 	Since, Until time.Time
-	// EventIDs limits Handled to these events, as far as they lie in the period. An id without an inbox row of the topic gives an error of the kind NotFound.
+	// EventIDs limits Handled to these events, as far as they lie in the period. If an id has no inbox row of the topic, the error has
+	// the kind NotFound.
 	EventIDs []string
 	// Type limits Skipped or Handled to one type of event. The default of Skipped is the types that the consumer now has a route for.
 	// The default of Handled is all types.
@@ -179,9 +180,9 @@ type RefillReport struct {
 // that moment have already overtaken them. For strict order, start the refill while the consumer is stopped, then start the
 // consumer. The consumer must run, because Refill pauses while MaxWaiting events wait for it.
 //
-// A consumer that does not declare itself may have no inbox.Subscriber. If it is in this database and Config.Ledger.Connection is set, Refill
-// watches it. If its group has members, it is not paused, and it claims no event for 20 s, Refill removes the events again and fails.
-// A refill of skipped or handled events only warns.
+// A consumer that does not declare itself may have no inbox.Subscriber. If it is in this database and Config.Ledger.Connection is
+// set, Refill watches it. If its group has members, it is not paused, and it claims no event for 20 s, Refill removes the events again
+// and fails. A refill of skipped or handled events only warns.
 //
 // To rebuild a consumer from the whole past, set New and Archive, and choose an unused name. The consumer may also read the topic
 // from its start: each event still takes effect once. RefillReport.DeletedBefore and Unread say whether a part of the past is missing.

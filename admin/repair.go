@@ -213,8 +213,8 @@ type RepairEvent struct {
 // Repair skips events that were resent after the run's watermark, so an extra call sends nothing.
 //
 // Repair also skips events that could take effect twice, because their inbox rows may be deleted before the copy arrives. It asks
-// this database and Config.Ledger.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by default, and
-// skips the events that have used up about 95 % of it. Name them in RepairRequest.EventIDs to send them anyway.
+// this database and Config.Ledger.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by
+// default. It skips the events that have used up about 95 % of that window. Name them in RepairRequest.EventIDs to send them anyway.
 //
 // Repair skips an event if its topic has a newer event of its key, even if you name it. It sends the others, and returns its report with
 // ErrPassed. See RepairRequest.Override. The search for newer events reads the outbox from the first missing event on, and is repeated

@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// MaxPage is the largest number of an inbox's events that one call lists.
+// MaxPage is the largest Filter.Limit, and the largest page of a replay's events.
 const MaxPage = 1000
 
 // MaxSelection limits the length of Selection.Events and the number of events that one retry, discard or assignment changes.

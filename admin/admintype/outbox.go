@@ -23,7 +23,7 @@ type EventDetail struct {
 	Tenant           string            `json:"tenant,omitempty"`
 	PartitionKey     *string           `json:"partition_key"`
 	Metadata         map[string]string `json:"metadata"`                 // as published; edits are in Parked
-	MetadataError    string            `json:"metadata_error,omitempty"` // why the metadata can not be read
+	MetadataError    string            `json:"metadata_error,omitempty"` // why the metadata cannot be read
 	DeliverAt        *time.Time        `json:"deliver_at"`
 	CreatedAt        time.Time         `json:"created_at"`
 
@@ -71,7 +71,8 @@ type HeldTopic struct {
 	Shards    int       `json:"shards"` // number of shards affected
 }
 
-// Pause names a topic, or an aggregate in all topics, whose events no relay sends.
+// Pause names a topic, or an aggregate in all topics, whose events no relay sends. Totals.Paused sets Reason, Actor and PausedAt.
+// A change takes its reason and actor from the argument of Apply instead.
 type Pause struct {
 	Topic         string    `json:"topic,omitempty"`
 	AggregateType string    `json:"aggregate_type,omitempty"`
@@ -81,7 +82,7 @@ type Pause struct {
 	PausedAt      time.Time `json:"paused_at"`
 }
 
-// Validate returns an error that lists every invalid field.
+// Validate returns an error that names every invalid field.
 func (p Pause) Validate() error {
 	var errs []error
 	if (p.Topic == "") == (p.AggregateType == "") || (p.AggregateType == "") != (p.AggregateID == "") {

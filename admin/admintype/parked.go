@@ -82,15 +82,15 @@ type ParkedFilter struct {
 	// After selects the events that were parked after this entry. See ParkedEvent.Entry.
 	After int64
 
-	// Limit is the largest number of events to select, at most 10,000. By default a listing has 100, and a change
-	// takes all matching events, and fails if there are more than that.
+	// Limit is the largest number of events to select, at most 10,000. By default a listing has 100 events, and a change takes all
+	// matching events. That change fails if more than 10,000 match.
 	Limit int
 
 	// Tenant, Key and EventType select by the values that the event was written with. Key is the partition key.
 	Tenant, Key, EventType string
 }
 
-// Validate returns an error that lists every invalid field.
+// Validate returns an error that names every invalid field.
 func (f ParkedFilter) Validate() error {
 	var errs []error
 	if !slices.Contains([]string{"", "scheduled", "retrying", "blocked", "quarantined", "discarded"}, f.State) {
@@ -132,7 +132,7 @@ var identity = []string{
 	event.UUIDKey,
 }
 
-// Validate returns an error that lists every invalid field.
+// Validate returns an error that names every invalid field.
 func (e Edit) Validate() error {
 	var errs []error
 	if e.Topic == "" && len(e.Metadata) == 0 {

@@ -16,7 +16,8 @@ type ReplayRequest struct {
 	Selection
 
 	// Override is your reason to replay events that can take effect twice, or fail again. Without it, a replay skips an event that is
-	// older than the client's DedupWindow, has reached its MaxReplays, repeats an id with another payload, or corrects a poison message.
+	// older than admin.Config.DedupWindow, has reached admin.Config.MaxReplays, repeats an id with another payload, or corrects a poison
+	// message.
 	Override string
 	// PerSecond limits the events released each second. The default is 50, the maximum 1000000.
 	PerSecond float64
@@ -26,8 +27,8 @@ type ReplayRequest struct {
 	MinResults    int
 	// WithoutJob releases the one named event at once. No process has to drive it, and none records its result.
 	WithoutJob bool
-	// MaxChecked is the largest replay whose preview looks for newer versions, which takes a second for 100,000 events. The default is
-	// no limit.
+	// MaxChecked bounds the cost of a preview: with more events, it does not warn of newer versions that have taken effect. That check
+	// takes a second for 100,000 events. The default is no limit.
 	MaxChecked int64
 }
 

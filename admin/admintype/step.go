@@ -9,7 +9,7 @@ import (
 type Step struct {
 	At        time.Time `json:"at"`
 	EventID   string    `json:"event_id,omitempty"` // only if it differs from the id that was asked for
-	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = the own one
+	Peer      string    `json:"peer,omitempty"`     // whose database has recorded it; "" = this database
 	Source    string    `json:"source"`             // outbox, kafka, log, broker, inbox, call, replay, operator or timer
 	What      string    `json:"what"`
 	Consumer  string    `json:"consumer,omitempty"`

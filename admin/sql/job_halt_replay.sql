@@ -1,6 +1,6 @@
--- Stops or cancels a replay; halt.sql follows. Ending the lease is the fence: the update waits for a release
+-- Stops or cancels a replay; job_halt.sql follows. Ending the lease is the fence: the update waits for a release
 -- in progress, and no later one succeeds. A cancelled replay skips the events that it has not released.
--- Parameters: see halt.sql. Indexes: replay_pkey, replay_event_pkey.
+-- Parameters: see job_halt.sql. Indexes: replay_pkey, replay_event_pkey.
 with job as (
   update {{schema}}.replay
      set state = case when $2::boolean then 'done' else 'stopped' end, lease_until = null, updated_at = {{schema}}.clock(),

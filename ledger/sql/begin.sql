@@ -1,4 +1,4 @@
--- Begins a run and takes its watermark. This is the first statement to see the commits that beginLockSQL waited for. Sessions are
+-- Begins a run and takes its watermark. This is the first statement to see the commits that BeginLockSQL waited for. Sessions are
 -- read after the snapshot, so an open transaction that began before the watermark was open at the watermark. A session shows only
 -- 32 bits of its transaction id. The other bits come from the snapshot, which is less than 2^31 away.
 -- $1 run_id, $2 margin in ms, $3 length of the lease in ms, $4 plan as JSON, $5 WAL position, $6 whether the run is incremental.

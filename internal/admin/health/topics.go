@@ -21,7 +21,7 @@ import (
 	"github.com/millrace-go/millrace/retention"
 )
 
-// maxTopics bounds how many topics were checked.
+// maxTopics bounds how many topics are checked.
 const maxTopics = 100
 
 const topicsReadSQL = `select distinct topic from {{schema}}.inbox_topic order by topic`

@@ -237,7 +237,7 @@ func inNamedOrder(ids []string, found []admintype.OutboxChange) []admintype.Outb
 	return list
 }
 
-// compare lists the fields that change in t.differences.
+// compare puts the fields that change into t.differences.
 func (t *Target) compare() error {
 	add := func(field string, before, after *string) {
 		if (before == nil) != (after == nil) || before != nil && *before != *after {

@@ -43,7 +43,7 @@ func (t Topic) String() string {
 	return fmt.Sprintf("%s (events: %d)", t.Topic, t.Events)
 }
 
-// UnconsumedTopics returns them sorted by name, without the topics whose poison messages are all repaired.
+// UnconsumedTopics returns each such Topic, sorted by name. It leaves out the topics whose poison messages are all repaired.
 func UnconsumedTopics(ctx context.Context, db postgres.Querier, schema string) (topics []Topic, err error) {
 	all, err := postgres.Collect(ctx, db, func(t *Topic) []any { return []any{&t.Topic, &t.Events, &t.Poison} },
 		postgres.Statement(unconsumedSQL, schema), header.DeadLetterSuffix)
