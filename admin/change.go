@@ -46,7 +46,7 @@ const Any = confirmation.Any
 // Preview checks the change and says what it would do. It leaves the database as it is.
 func (c Change[R]) Preview(ctx context.Context) (Preview[R], error) {
 	if c.invalid != nil {
-		return Preview[R]{}, c.refusal()
+		return Preview[R]{}, invalidError(c.invalid)
 	}
 	p, err := c.preview(ctx)
 	if err == nil && c.explain != nil {
@@ -61,12 +61,10 @@ func (c Change[R]) Preview(ctx context.Context) (Preview[R], error) {
 // error of the kind Partly, the report says what was done.
 func (c Change[R]) Apply(ctx context.Context, confirm string, by inbox.By) (report R, err error) {
 	if c.invalid != nil {
-		return report, c.refusal()
+		return report, invalidError(c.invalid)
 	}
 	return c.apply(ctx, confirm, by)
 }
-
-func (c Change[R]) refusal() error { return fmt.Errorf("admin: %w", kind.Invalid.Mark(c.invalid)) }
 
 // previewer is the author of a dry run, which stores nothing.
 func previewer() inbox.By { return inbox.By{Actor: "preview", Reason: "preview"} }

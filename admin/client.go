@@ -11,7 +11,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/admin/inboxstore"
 	"github.com/millrace-go/millrace/internal/base/finite"
-	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	engine "github.com/millrace-go/millrace/internal/inbox"
 	"github.com/millrace-go/millrace/internal/reconciliation"
@@ -34,7 +33,7 @@ func New(db *sql.DB, config Config, logger watermill.LoggerAdapter) (*Client, er
 		err = errors.Join(errors.New("the database is missing"), err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("admin: %w", kind.Invalid.Mark(err))
+		return nil, invalidError(err)
 	}
 	config.setDefaults()
 	if logger == nil {
@@ -95,4 +94,8 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("Ledger.Schema %q differs from Schema %q: set only one", c.Ledger.Schema, c.Schema))
 	}
 	return errors.Join(errs...)
+}
+
+func (c *Client) query(statement string) string {
+	return postgres.Statement(statement, c.config.Schema)
 }

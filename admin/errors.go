@@ -3,6 +3,7 @@ package admin
 import (
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"net"
 
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
@@ -38,6 +39,9 @@ func KindOf(err error) Kind {
 	}
 	return ""
 }
+
+// invalidError returns the error for a request or a configuration that has failed its validation.
+func invalidError(err error) error { return fmt.Errorf("admin: %w", kind.Invalid.Mark(err)) }
 
 // connectionLost reports whether a driver's error means that its server was unreachable.
 func connectionLost(err error) bool {

@@ -96,7 +96,7 @@ func (c *Client) Jobs(ctx context.Context, limit int) ([]Job, error) {
 func (c *Client) readJobs(ctx context.Context, statement string, id any, limit int) ([]Job, error) {
 	jobs, err := postgres.Collect(ctx, c.db, func(j *Job) []any {
 		return []any{&j.ID, &j.Kind, &j.State, &j.Subject, &j.Actor, &j.Reason, &j.StopReason, &j.Driven, &j.Total, &j.Done, &j.Failed, &j.Skipped, &j.BeganAt, &j.Parked}
-	}, postgres.Statement(statement, c.config.Schema), id, limit)
+	}, c.query(statement), id, limit)
 	for n := range jobs {
 		jobs[n].BeganAt = jobs[n].BeganAt.UTC()
 	}
@@ -204,7 +204,7 @@ func (c *Client) order(ctx context.Context, j Job, cancel bool, by inbox.By) err
 	if cancel {
 		verb = ".cancel"
 	}
-	n, err := postgres.Affected(postgres.Exec(ctx, c.db, postgres.Statement(statement+haltSQL, c.config.Schema), j.ID, cancel, by.Actor, by.Reason, action+verb, table))
+	n, err := postgres.Affected(postgres.Exec(ctx, c.db, c.query(statement+haltSQL), j.ID, cancel, by.Actor, by.Reason, action+verb, table))
 	if err == nil && n == 0 {
 		return errHalted
 	}

@@ -2,9 +2,10 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
-	"github.com/millrace-go/millrace/internal/admin/findings"
-	"github.com/millrace-go/millrace/internal/database/postgres"
+	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/process/guard"
 	"github.com/millrace-go/millrace/internal/process/logkeys"
 	"github.com/millrace-go/millrace/internal/reconciliation"
@@ -13,10 +14,6 @@ import (
 )
 
 // This file has what refills and repairs share.
-
-func (c *Client) query(statement string) string {
-	return postgres.Statement(statement, c.config.Schema)
-}
 
 func (c *Client) fromPrimary(ctx context.Context, into any, statement string, args ...any) error {
 	return reconciliation.Read(ctx, c.db, reconciliation.PagePlanning, into, c.query(statement), args...)
@@ -37,7 +34,12 @@ func (c *Client) partitions(ctx context.Context, topics []string) ([]reconciliat
 	return reconciliation.Extents(ctx, ask.Kafka(client), topics...)
 }
 
-// findRun returns the run with the id, or without one the newest that is done.
-func (c *Client) findRun(ctx context.Context, id string) (findings.Run, error) {
-	return findings.FindRun(ctx, c.db, c.config.Schema, id)
+func validateEventIDs(ids []string) error {
+	var errs []error
+	for _, id := range ids {
+		if err := naming.ValidateID(id); err != nil {
+			errs = append(errs, fmt.Errorf("EventIDs: %w", err))
+		}
+	}
+	return errors.Join(errs...)
 }

@@ -17,7 +17,7 @@ import (
 // Failed returns one page of the consumers' dead, parked or blocked events, without payloads. The oldest UpdatedAt comes first.
 func (c *Client) Failed(ctx context.Context, filter admintype.Filter) ([]inbox.DeadLetter, error) {
 	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("admin: %w", kind.Invalid.Mark(err))
+		return nil, invalidError(err)
 	}
 	rows, err := c.store.List(ctx, filter)
 	page := make([]inbox.DeadLetter, len(rows))
@@ -36,7 +36,7 @@ func (c *Client) Received(ctx context.Context, event inbox.Ref) (inbox.DeadLette
 // Parked returns one page of the events that relays have parked, in the order of their parking.
 func (c *Client) Parked(ctx context.Context, filter admintype.ParkedFilter) ([]admintype.ParkedEvent, error) {
 	if err := filter.Validate(); err != nil {
-		return nil, fmt.Errorf("admin: %w", kind.Invalid.Mark(err))
+		return nil, invalidError(err)
 	}
 	return c.outbox().List(ctx, filter)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/millrace-go/millrace/admin/internal/refill"
-	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 )
@@ -21,11 +20,7 @@ func (r RefillRequest) validateHandled() error {
 	if r.Handled && (r.Skipped || r.NotReceived || r.New || len(r.Ranges) > 0) {
 		errs = append(errs, errors.New("Handled selects events by the time of their effect, so it cannot be combined with offsets, skips, findings or a rebuild"))
 	}
-	for _, id := range r.EventIDs {
-		if err := naming.ValidateID(id); err != nil {
-			errs = append(errs, fmt.Errorf("EventIDs: %w", err))
-		}
-	}
+	errs = append(errs, validateEventIDs(r.EventIDs))
 	switch {
 	case !r.Handled && len(r.EventIDs) > 0:
 		errs = append(errs, errors.New("EventIDs selects among handled events, so it needs Handled"))

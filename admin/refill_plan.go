@@ -272,7 +272,7 @@ func (p *refillPlan) surveyArchive(ctx context.Context, cleaned cleanedPart) (do
 			p.count(e)
 			p.archive = archive
 		}
-		p.tell(reconciliation.PassArchive, read, total)
+		p.reportProgress(reconciliation.PassArchive, read, total)
 		return err
 	})
 	p.report.Archived, p.report.Unread = p.report.Found-before, archive.Damaged
@@ -370,7 +370,7 @@ func (p *refillPlan) placeScheduled(ctx context.Context) error {
 	return nil
 }
 
-func (p *refillPlan) tell(pass string, done, total int64) {
+func (p *refillPlan) reportProgress(pass string, done, total int64) {
 	p.progress(ledger.Progress{Pass: pass, Name: p.request.name(), Done: done, Total: total})
 }
 
@@ -380,5 +380,5 @@ type eventPlace struct {
 	Position int64 `json:"position"`
 }
 
-// start is the place before the first event.
-var start = eventPlace{Shard: -1}
+// beforeFirst is the place at which a scan begins.
+var beforeFirst = eventPlace{Shard: -1}

@@ -165,7 +165,7 @@ func (r *refillRun) hold(ctx context.Context) error {
 		}
 		keys = keys[n:]
 		// The pass is reported even without keys, because callers wait for its end before they start the consumer.
-		r.tell(reconciliation.PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
+		r.reportProgress(reconciliation.PassHold, max(r.report.Keys-int64(len(keys)), 0), r.report.Keys)
 	}
 	r.logger.Info("Refill holds all keys", fields)
 	return nil
@@ -237,7 +237,7 @@ func (r *refillRun) flush(ctx context.Context, c *chunk) error {
 		return err
 	}
 	*c = chunk{}
-	r.tell(reconciliation.PassRefill, min(r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found), r.report.Found)
+	r.reportProgress(reconciliation.PassRefill, min(r.report.Refilled+r.report.Present+r.report.Gone, r.report.Found), r.report.Found)
 	return nil
 }
 

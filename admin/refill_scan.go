@@ -34,7 +34,7 @@ func (p *refillPlan) scanOutbox(ctx context.Context, ids []string) error {
 	case len(p.request.Ranges) > 0 && !p.request.New: // a rebuild also asks whether the topic has any event
 		places, err = p.placesOfOffsets(ctx)
 	default:
-		for at, more := start, true; more && err == nil; {
+		for at, more := beforeFirst, true; more && err == nil; {
 			at, more, err = p.scanPage(ctx, byKey, at, nil)
 		}
 	}
@@ -45,7 +45,7 @@ func (p *refillPlan) scanOutbox(ctx context.Context, ids []string) error {
 		return cmp.Or(cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Position, b.Position))
 	})
 	for named := range slices.Chunk(slices.Compact(places), p.config.Ledger.PageSize) {
-		if _, _, err := p.scanPage(ctx, byKey, start, named); err != nil {
+		if _, _, err := p.scanPage(ctx, byKey, beforeFirst, named); err != nil {
 			return err
 		}
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
+	"github.com/millrace-go/millrace/internal/admin/findings"
 	"github.com/millrace-go/millrace/internal/base/kind"
-	"github.com/millrace-go/millrace/internal/base/naming"
 	"github.com/millrace-go/millrace/internal/database/destination"
 	"github.com/millrace-go/millrace/internal/database/eventlog"
 	"github.com/millrace-go/millrace/internal/database/lease"
@@ -86,11 +86,7 @@ func (r RepairRequest) Validate() error {
 	if r.EventIDs != nil && len(r.EventIDs) == 0 || len(r.EventIDs) > reconciliation.MaxNamed {
 		errs = append(errs, fmt.Errorf("EventIDs are %d, not 1 to %d", len(r.EventIDs), reconciliation.MaxNamed))
 	}
-	for _, id := range r.EventIDs {
-		if err := naming.ValidateID(id); err != nil {
-			errs = append(errs, fmt.Errorf("EventIDs: %w", err))
-		}
-	}
+	errs = append(errs, validateEventIDs(r.EventIDs))
 	if r.Limit < 0 {
 		errs = append(errs, errors.New("Limit is negative"))
 	}
@@ -119,7 +115,7 @@ func (c *Client) planRepair(ctx context.Context, request *RepairRequest) (plan R
 	if logged, err := eventlog.InUse(ctx, c.db, c.config.Schema); err != nil || logged || c.config.Ledger.OtherBroker {
 		return plan, out, cmp.Or(err, errNoRepair)
 	}
-	run, err := c.findRun(ctx, request.RunID)
+	run, err := findings.FindRun(ctx, c.db, c.config.Schema, request.RunID)
 	if err != nil {
 		return plan, out, err
 	}

@@ -37,6 +37,8 @@ var (
 	repairResultSQL string
 )
 
+const repairGoneSQL = `select case when exists (select from {{schema}}.erased(array[$1::text])) then 'erased' else 'no longer in the outbox' end`
+
 var errPaused = errors.New("its topic or aggregate is paused: resume it, then repair again")
 
 // repairRun is the state of a repair while this process has its lease.
@@ -96,7 +98,7 @@ func (r *repairRun) resend(ctx context.Context, e RepairEvent) error {
 		return err
 	case len(records) == 0 || records[0].EventID != e.EventID:
 		e.Result = reconciliation.ResendSkipped
-		if e.Detail, err = r.whyGone(ctx, e.EventID); err != nil {
+		if err := postgres.QueryRow(ctx, r.db, r.query(repairGoneSQL), e.EventID).Scan(&e.Detail); err != nil {
 			return err
 		}
 		return r.note(ctx, e)

@@ -17,11 +17,9 @@ const brokerSQL = `select {{schema}}.broker(), (select log_closed_at from {{sche
 //go:embed sql/broker_consumers.sql
 var brokerConsumersSQL string
 
-// The values of BrokerStatus.Broker.
-const (
-	BrokerPostgres = "postgres" // the log in this database
-	BrokerOutside  = "outside"  // Kafka or another broker; also before the first start
-)
+// BrokerPostgres is the BrokerStatus.Broker of the log in this database. With any other broker, and before the first start, that
+// field is "outside".
+const BrokerPostgres = "postgres"
 
 // BrokerStatus says where the relays of one outbox send its events.
 type BrokerStatus struct {
