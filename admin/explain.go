@@ -18,7 +18,7 @@ import (
 //go:embed sql/explain.sql
 var explainSQL string
 
-// Explain accepts one finding of a reconciliation that has not ended, with the reason of Apply. The newest run and later runs stop
+// Explain accepts one current finding of a reconciliation, with the reason that you pass to Apply. The newest run and later runs stop
 // counting it as open, so retention may delete its event. A second Explain replaces the reason. The report is the number of findings.
 // Without such a finding, the error has the kind NotFound.
 func (c *Client) Explain(findingKind, subject string) Change[int64] {
