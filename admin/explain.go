@@ -10,7 +10,6 @@ import (
 
 	"github.com/millrace-go/millrace/inbox"
 	"github.com/millrace-go/millrace/internal/admin/confirmation"
-	"github.com/millrace-go/millrace/internal/base/kind"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/reconciliation"
 )
@@ -59,7 +58,7 @@ func (c *Client) explainFindings(what, findingKind string, subject *string, topi
 		return p, err
 	}
 	attended := func(ctx context.Context, confirm string, by inbox.By, dryRun bool) (p Preview[int64], err error) {
-		if err = kind.Invalid.Mark(by.Validate()); err == nil {
+		if err = by.Validate(); err == nil {
 			p, err = postgres.Attend(ctx, func(ctx context.Context) (Preview[int64], error) { return explain(ctx, confirm, by, dryRun) }, c.db)
 		}
 		if err != nil {

@@ -153,7 +153,7 @@ func checkOutboxAuthor(by inbox.By, action string) error {
 	if action != outboxEdit {
 		by.Reason = cmp.Or(by.Reason, action)
 	}
-	return kind.Invalid.Mark(by.Validate())
+	return by.Validate()
 }
 
 func (c *Client) outbox() outboxstore.Reader { return outboxstore.NewReader(c.db, c.config.Schema) }

@@ -214,7 +214,7 @@ func (c *Client) Refill(request RefillRequest) Change[RefillReport] {
 		apply: func(ctx context.Context, confirm string, by inbox.By) (RefillReport, error) {
 			p, err := c.newRefillPlan(request)
 			p.request.by = by
-			if err = cmp.Or(kind.Invalid.Mark(by.Validate()), err); err == nil {
+			if err = cmp.Or(by.Validate(), err); err == nil {
 				err = p.carryOut(ctx, confirm)
 			}
 			if err != nil && p.report.Refilled > 0 {
