@@ -76,8 +76,15 @@ func (c *Client) inInbox(
 //
 // The consumer needs middleware.Dedup or DeadLetter, as each consumer of a router or a pipeline has. It stays healthy and keeps its
 // subscription. The broker's retention continues, so resume before it deletes the waiting events. If the consumer is paused already,
-// the error has the kind Conflict.
-func (c *Client) PauseConsumer(name string) Change[struct{}] { return pausing(name, c.store.Pause) }
+// the error has the kind Conflict. You can pause a consumer before its first start, so an unknown name is only a warning of the preview.
+func (c *Client) PauseConsumer(name string) Change[struct{}] {
+	change := pausing(name, c.store.Pause)
+	change.explain = func(ctx context.Context, p *Preview[struct{}]) error {
+		p.Warnings = inspection.SpellingWarnings(ctx, c.db, c.config.Schema, "consumer", name, inspection.ConsumerNamesSQL)
+		return nil
+	}
+	return change
+}
 
 // ResumeConsumer ends a pause. The waiting events are handled in order. Without a pause, the error has the kind NotFound.
 func (c *Client) ResumeConsumer(name string) Change[struct{}] { return pausing(name, c.store.Resume) }
