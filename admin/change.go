@@ -52,7 +52,7 @@ func (c Change[R]) Preview(ctx context.Context) (Preview[R], error) {
 	if err == nil && c.explain != nil {
 		err = c.explain(ctx, &p)
 	}
-	return p, err
+	return p, withRemedy(err)
 }
 
 // Apply makes the change, and records by in the audit. confirm is the Confirm of a preview, or Any.
@@ -63,7 +63,8 @@ func (c Change[R]) Apply(ctx context.Context, confirm string, by inbox.By) (repo
 	if c.invalid != nil {
 		return report, invalidError(c.invalid)
 	}
-	return c.apply(ctx, confirm, by)
+	report, err = c.apply(ctx, confirm, by)
+	return report, withRemedy(err)
 }
 
 // previewer is the author of a dry run, which stores nothing.

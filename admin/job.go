@@ -84,7 +84,7 @@ func (c *Client) readJobs(ctx context.Context, statement string, id any, limit i
 	for n := range jobs {
 		jobs[n].BeganAt = jobs[n].BeganAt.UTC()
 	}
-	return jobs, err
+	return jobs, withRemedy(err)
 }
 
 // findJob needs privileges only on the job's own kind, so a role that repairs can stop its repair.

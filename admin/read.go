@@ -24,13 +24,13 @@ func (c *Client) Failed(ctx context.Context, filter admintype.Filter) ([]inbox.D
 	for n, row := range rows {
 		page[n] = inbox.DeadLetter(row)
 	}
-	return page, err
+	return page, withRemedy(err)
 }
 
 // Received returns one consumer's whole row for an event, in any state. Without a row, the error has the kind NotFound.
 func (c *Client) Received(ctx context.Context, event inbox.Ref) (inbox.DeadLetter, error) {
 	row, err := c.store.Show(ctx, event.Consumer, event.EventID)
-	return inbox.DeadLetter(row), err
+	return inbox.DeadLetter(row), withRemedy(err)
 }
 
 // Parked returns one page of the events that relays have parked, in the order of their parking.
@@ -69,7 +69,7 @@ func (c *Client) Find(ctx context.Context, text string) (found Found, err error)
 	}
 	g, err := inspection.Query{Source: c.source(), Limit: maxFound}.Guess(ctx, inspection.Typed{Text: text, Contents: true})
 	if err != nil {
-		return found, fmt.Errorf("admin: find: %w", err)
+		return found, fmt.Errorf("admin: find: %w", withRemedy(err))
 	}
 	found = Found{EventIDs: g.UUID.IDs[strings.TrimSpace(text)], ByStart: g.Start != "" && len(g.Events) > 0}
 	for _, e := range g.Events {

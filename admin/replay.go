@@ -34,7 +34,8 @@ type ReplayReport struct {
 // Replay gives dead letters back to their consumer, with the same event_id, payload and headers. Other consumers do not see them.
 //
 // Apply only stores the list of events as a job, in the order of their failures. Call DriveReplay to work through it, or leave it to
-// a process with RunReplays. If nothing is selected, the error has the kind NotFound.
+// a process with RunReplays. If nothing is selected, the error of Apply has the kind NotFound. A selected event that cannot be
+// replayed is no error: the preview lists it in ReplayReport.Refused, and the job skips it.
 func (c *Client) Replay(request admintype.ReplayRequest) Change[ReplayReport] {
 	r := replay{c, request}
 	return Change[ReplayReport]{invalid: request.Validate(), preview: r.preview, explain: r.warn, apply: r.apply}
@@ -126,12 +127,14 @@ func (c *Client) ContinueReplay(id string, maxErrorRatio float64) Change[adminty
 	}, id)
 }
 
-// DriveReplay releases the events of a replay until each has a result, and returns the replay.
+// DriveReplay releases the events of a replay until each has a result, and returns the replay. An event that fails again or is
+// skipped is no error, so read the replay's counts.
 //
 // If ctx ends, any process can continue the replay. If another process drives it, the error has the kind Conflict. If an operator or
 // too many failures have stopped it, the error has the kind Partly.
 func (c *Client) DriveReplay(ctx context.Context, id string) (admintype.ReplayJob, error) {
-	return c.replayer.Drive(ctx, id)
+	job, err := c.replayer.Drive(ctx, id)
+	return job, withRemedy(err)
 }
 
 // FollowReplay is like DriveReplay, but only waits for the end of a replay that another process drives.
@@ -155,10 +158,15 @@ func (c *Client) RunReplays(ctx context.Context) { c.replayer.Run(ctx, c.logger)
 
 // ReplayJob returns a replay with its counts.
 func (c *Client) ReplayJob(ctx context.Context, id string) (admintype.ReplayJob, error) {
-	return c.store.ReplayJob(ctx, id)
+	job, err := c.store.ReplayJob(ctx, id)
+	return job, withRemedy(err)
 }
 
 // ReplayEvents returns up to limit events of a replay with their results, from the first whose N is above after. The limit is 1 to 1000.
 func (c *Client) ReplayEvents(ctx context.Context, id string, after int64, limit int) ([]admintype.ReplayEvent, error) {
-	return c.store.ReplayEvents(ctx, id, after, limit)
+	events, err := c.store.ReplayEvents(ctx, id, after, limit)
+	if err == nil && len(events) == 0 {
+		_, err = c.ReplayJob(ctx, id) // tells an unknown replay from the end of a known one
+	}
+	return events, withRemedy(err)
 }

@@ -64,7 +64,7 @@ func (s *Store) BeginReplay(ctx context.Context, request admintype.ReplayRequest
 		if err := confirmation.Check(confirm, confirmation.Counted(count, digest)); err != nil || picked > 0 {
 			return err
 		}
-		return inbox.ErrNotFound
+		return fmt.Errorf("%w: no dead letter matches the filter", inbox.ErrNotFound)
 	})
 	if err != nil {
 		return admintype.ReplayJob{}, failed("begin replay", err)
@@ -100,7 +100,7 @@ func (s *Store) ReplayJob(ctx context.Context, id string) (admintype.ReplayJob, 
 // ReplayEvents returns the events of a replay whose N is greater than after, in order. The limit must be between 1 and MaxPage.
 func (s *Store) ReplayEvents(ctx context.Context, id string, after int64, limit int) ([]admintype.ReplayEvent, error) {
 	if limit < 1 || limit > admintype.MaxPage {
-		return nil, fmt.Errorf("inbox: replay: limit %d is not between 1 and %d", limit, admintype.MaxPage)
+		return nil, kind.Invalid.Mark(fmt.Errorf("inbox: replay: limit %d is not between 1 and %d", limit, admintype.MaxPage))
 	}
 	parsed, err := uuid.Parse(id)
 	if err != nil {
