@@ -352,7 +352,7 @@ func (c *Client) repairEvents(ctx context.Context, repairID string) ([]RepairEve
 		return []any{&e.N, &e.EventID, &e.Shard, &e.Position, &e.Topic, &e.Partition, &e.Offset, &e.Result, &e.Detail}
 	}, c.query(repairResultsSQL), repairID, 0, reconciliation.MaxPage)
 	if err != nil {
-		return nil, fmt.Errorf("admin: repair %s: %w", repairID, err)
+		return nil, fmt.Errorf("list the events of %s: %w", repairID, err)
 	}
 	return events, nil
 }
