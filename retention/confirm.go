@@ -51,7 +51,7 @@ func (c *Cleaner) passConfirmed(ctx context.Context, kind passKind, work func(*p
 	chosen := newSelection(kind.dry)
 	plan, err := c.passAlone(ctx, passKind{dry: true, asOf: kind.asOf, planned: chosen}, work)
 	if err == nil {
-		digest := fmt.Sprint(plan.AsOf.UnixMicro(), plan.Deleted, chosen.sum)
+		digest := fmt.Sprint(plan.Deleted, chosen.sum)
 		if err = guard.Call(c.logger, "Confirm", func() error { return c.config.Confirm(plan, digest) }); err != nil {
 			err = fmt.Errorf("retention: %w", err)
 		}
