@@ -16,13 +16,12 @@ import (
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/internal/offsets"
 	"github.com/millrace-go/millrace/internal/offsets/tables"
-	offsettables "github.com/millrace-go/millrace/internal/offsets/tables"
 	"github.com/millrace-go/millrace/internal/offsets/uncompared"
 	"github.com/millrace-go/millrace/internal/status/progress"
 )
 
 func (e *examination) committedOffsets(ctx context.Context) Result {
-	_, known, err := offsettables.Look(ctx, e.DB, e.config.Schema)
+	_, known, err := tables.Look(ctx, e.DB, e.config.Schema)
 	if err != nil {
 		return e.skip(ctx, err)
 	}

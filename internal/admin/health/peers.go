@@ -1,19 +1,19 @@
 package health
 
 import (
-	"slices"
-	"time"
-
 	"context"
 	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
 	"github.com/millrace-go/millrace/internal/admin/peers"
 	"github.com/millrace-go/millrace/internal/admin/reading"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/database/privilege"
 	"github.com/millrace-go/millrace/internal/format/prose"
 	"github.com/millrace-go/millrace/migrations"
-	"strings"
-	"sync"
 )
 
 // Peer is the inbox of another service.

@@ -76,7 +76,8 @@ func newWantedText(text string) (w wantedText) {
 		varies(`(?:^|[^0-9A-Za-z])`)
 	}
 	punctuation := jsonPunctuation(inner)
-	for at, size := 0, 0; at < len(inner); at += size {
+	var size int
+	for at := 0; at < len(inner); at += size {
 		rest := inner[at:]
 		if size = len(rest) - len(strings.TrimLeft(rest, whiteSpace)); size > 0 {
 			if !punctuation[at-1] && !punctuation[at+size] {
@@ -158,8 +159,9 @@ func (w *wantedText) args() []any {
 
 // in reports whether the payload contains the text.
 func (w *wantedText) in(payload []byte) bool {
-	rest, found := payload, true
+	rest := payload
 	for _, part := range w.parts {
+		var found bool
 		if _, rest, found = bytes.Cut(rest, []byte(part)); !found {
 			return false
 		}
