@@ -5,6 +5,7 @@ package browser_test
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/go-rod/rod"
@@ -32,7 +33,12 @@ func (s *shop) travel(button func()) {
 	s.page.MustEval("() => { window.left = true; addEventListener('pageshow', () => delete window.left) }")
 	button()
 	const ready = "() => !window.left && document.readyState === 'complete' && !document.querySelector('main')?.inert"
-	require.NoError(s.t, s.page.Timeout(patience).Wait(rod.Eval(ready)))
+	limited := s.page.Timeout(patience)
+	err := limited.Wait(rod.Eval(ready))
+	for err != nil && strings.Contains(err.Error(), "target navigated") { // a page from the browser's cache reloads itself
+		err = limited.Wait(rod.Eval(ready))
+	}
+	require.NoError(s.t, err)
 	require.True(s.t, s.page.MustHas("header .brand"), "this is the browser's error page")
 	require.Empty(s.t, s.page.MustElement("#stale").MustText())
 }
