@@ -10,8 +10,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// NoKey stands for the key of the events that have none, while they are kept in order. Only its hash is stored. A refill blocks it, and
-// so does an event that is parked under inbox.Event.InOrder.
+// NoKey stands for the key of the events that have none, while they are kept in order. Only its hash is stored.
+// A refill blocks this key. A parked event without a key also blocks it, if inbox.Event.InOrder is set.
 const NoKey = "\x00no key"
 
 // WaitKey returns the key that must be free before an event with this record key can run.

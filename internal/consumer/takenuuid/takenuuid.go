@@ -1,5 +1,5 @@
-// Package takenuuid marks a message whose UUID serves as its event's id. Middleware in front of the consumer takes the UUID, so the
-// mark travels in the message's context. Whoever makes an event of that message reads the mark once.
+// Package takenuuid marks a message whose UUID serves as its event's id. A middleware sets the mark in the message's context.
+// The consumer reads it there when it turns the message into an event.
 package takenuuid
 
 import (

@@ -35,7 +35,7 @@ Exit codes: 5 no such archive is recorded, 6 DIR still has archived events.`,
 	})
 }
 
-// forgetting completes a command that forgets the thing that its argument names. what is that thing's field in JSON.
+// forgetting gives cmd its flags, and makes it pass its one argument to forget. In JSON, that argument has the field name what.
 func forgetting(a *app, what, dryRunHelp string, forget func(retire.Operator, context.Context, string, inbox.By, bool) error, cmd *cobra.Command) *cobra.Command {
 	var dryRun bool
 	var by inbox.By
