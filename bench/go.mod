@@ -10,11 +10,11 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/lib/pq v1.12.3
 	github.com/millrace-go/millrace v0.0.0
-	github.com/riverqueue/river v0.52.0
-	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.52.0
+	github.com/riverqueue/river v0.53.0
+	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.53.0
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.6
-	github.com/twmb/franz-go/pkg/kadm v1.20.1
+	github.com/twmb/franz-go/pkg/kadm v1.20.2
 	golang.org/x/sync v0.25.0
 )
 
@@ -57,9 +57,9 @@ require (
 	github.com/prometheus/common v0.75.0 // indirect
 	github.com/prometheus/procfs v0.23.0 // indirect
 	github.com/rcrowley/go-metrics v0.0.0-20250401214520-65e299d6c5c9 // indirect
-	github.com/riverqueue/river/riverdriver v0.52.0 // indirect
-	github.com/riverqueue/river/rivershared v0.52.0 // indirect
-	github.com/riverqueue/river/rivertype v0.52.0 // indirect
+	github.com/riverqueue/river/riverdriver v0.53.0 // indirect
+	github.com/riverqueue/river/rivershared v0.53.0 // indirect
+	github.com/riverqueue/river/rivertype v0.53.0 // indirect
 	github.com/sony/gobreaker v1.0.0 // indirect
 	github.com/tidwall/gjson v1.20.0 // indirect
 	github.com/tidwall/match v1.2.0 // indirect

@@ -3,7 +3,7 @@ module github.com/millrace-go/millrace/kafka/mskiam
 go 1.27.0
 
 require (
-	github.com/aws/aws-sdk-go-v2 v1.52.0
+	github.com/aws/aws-sdk-go-v2 v1.52.2
 	github.com/millrace-go/millrace v0.0.0-20261226080538-46ff3a68a230
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.6
@@ -13,7 +13,7 @@ require (
 	github.com/IBM/sarama v1.63.0 // indirect
 	github.com/ThreeDotsLabs/watermill v1.5.3 // indirect
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4 // indirect
-	github.com/aws/smithy-go v1.34.0 // indirect
+	github.com/aws/smithy-go v1.35.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/davecgh/go-spew v1.1.1 // indirect
 	github.com/dnwe/otelsarama v0.0.0-20240308230250-9388d9d40bc0 // indirect
@@ -40,7 +40,7 @@ require (
 	github.com/pierrec/lz4/v4 v4.2.1 // indirect
 	github.com/pkg/errors v0.9.1 // indirect
 	github.com/rcrowley/go-metrics v0.0.0-20250401214520-65e299d6c5c9 // indirect
-	github.com/twmb/franz-go/pkg/kadm v1.20.1 // indirect
+	github.com/twmb/franz-go/pkg/kadm v1.20.2 // indirect
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3 // indirect
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.44.0 // indirect
