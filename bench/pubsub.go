@@ -102,11 +102,11 @@ func (t *queueTurn) openPubSub(ctx context.Context) (pubSub, error) {
 		publisher, subscriber, err := t.stockSQL()
 		return pubSub{Publisher: publisher, close: subscriber.Close}, err
 	default:
-		return t.firstStage(ctx, logger)
+		return t.atLeastOnce(ctx, logger)
 	}
 }
 
-func (t *queueTurn) firstStage(ctx context.Context, logger watermill.LoggerAdapter) (pubSub, error) {
+func (t *queueTurn) atLeastOnce(ctx context.Context, logger watermill.LoggerAdapter) (pubSub, error) {
 	if err := migrations.Up(ctx, t.db, tablesOf(t.contender)); err != nil {
 		return pubSub{}, err
 	}

@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/delivery/secondstage"
+	"github.com/millrace-go/millrace/internal/delivery/transactional"
 )
 
 var errForUnused = errors.New("Park.For of the pipeline or the consumer does not reach a chain of your own: remove it, because a day is " +
@@ -17,7 +17,7 @@ var errForUnused = errors.New("Park.For of the pipeline or the consumer does not
 // runInChain runs the step of a Dedup or DeadLetter for an identified delivery, unless that middleware does not fit the subscriber.
 // consumer and schema are the middleware's settings. schema is empty if the middleware has no database.
 func runInChain(d *delivery.Delivery, consumer, schema string, step delivery.Step) error {
-	chain, ok := secondstage.OwnChainOf(d)
+	chain, ok := transactional.OwnChainOf(d)
 	if !ok { // the subscriber is no pipeline's, so there is nothing to contradict
 		return step(d)
 	}
@@ -29,11 +29,11 @@ func runInChain(d *delivery.Delivery, consumer, schema string, step delivery.Ste
 
 // misfit returns why a Dedup or DeadLetter with these settings would store events twice, or where the subscriber does not look. Empty
 // settings fit.
-func misfit(chain secondstage.OwnChain, consumer, schema string) error {
+func misfit(chain transactional.OwnChain, consumer, schema string) error {
 	subscribersName, subscribersSchema, _ := chain.Settings()
 	switch {
 	case chain.IsInsideMiddleware():
-		return secondstage.ErrSecondChain
+		return transactional.ErrSecondChain
 	case consumer != "" && consumer != subscribersName:
 		return fmt.Errorf("Consumer of Dedup or DeadLetter is %q, but the subscriber's name is %q: "+
 			"give the subscriber the name that has inbox rows, and leave Consumer empty", consumer, subscribersName)
@@ -47,7 +47,7 @@ func misfit(chain secondstage.OwnChain, consumer, schema string) error {
 // given up long before the time that the user has set. own is the Park of the calling DeadLetter, and is empty for Dedup. If refused is
 // true, return err and make no attempt.
 func refuseUnusedFor(d *delivery.Delivery, own delivery.Park) (refused bool, err error) {
-	chain, ok := secondstage.OwnChainOf(d)
+	chain, ok := transactional.OwnChainOf(d)
 	if !ok || own.HasLimit() || d.HasRounds() { // a DeadLetter further out may have the rounds
 		return false, nil
 	}
@@ -60,7 +60,7 @@ func refuseUnusedFor(d *delivery.Delivery, own delivery.Park) (refused bool, err
 // asRound returns the attempts for a delivery.Settler. Behind a pipeline's Subscriber, they first wait for the topic's permit.
 func asRound(attempts delivery.Attempt) delivery.Attempt {
 	return func(d *delivery.Delivery) (delivery.Result, error) {
-		if chain, ok := secondstage.OwnChainOf(d); ok {
+		if chain, ok := transactional.OwnChainOf(d); ok {
 			return chain.Round(d, attempts)
 		}
 		return attempts(d)

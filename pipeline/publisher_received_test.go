@@ -40,12 +40,12 @@ func (s *sender) route(topic string, config handlers.ConsumerConfig, handler mes
 	testkit.Run(s.t, router)
 }
 
-var firstStage = handlers.ConsumerConfig{NoTransaction: true}
+var atLeastOnce = handlers.ConsumerConfig{NoTransaction: true}
 
 func TestACopiedIDIsNotChosenAlsoWithoutItsContext(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(s *sender, topic string, handler message.NoPublishHandlerFunc){
-		"NoTransaction": func(s *sender, topic string, h message.NoPublishHandlerFunc) { s.route(topic, firstStage, h) },
+		"NoTransaction": func(s *sender, topic string, h message.NoPublishHandlerFunc) { s.route(topic, atLeastOnce, h) },
 		"Middleware": func(s *sender, topic string, h message.NoPublishHandlerFunc) {
 			s.route(topic, handlers.ConsumerConfig{}, h, s.Middleware)
 		},
@@ -93,7 +93,7 @@ func TestAHandlerSeesNoNoteThatNobodyNeeds(t *testing.T) {
 
 	s := newSender(t, pipeline.Config{Broker: pipeline.Postgres})
 	s.publish("orders", plain(t.Context(), "a"))
-	s.route("orders", firstStage, handler)
+	s.route("orders", atLeastOnce, handler)
 	assert.NotContains(t, testkit.Receive(t, seen), "millrace_received")
 }
 
@@ -106,15 +106,15 @@ func TestPoisonQueueRequeuerAndFanInWorkThroughPublisher(t *testing.T) {
 			poisonQueue, err := stock.PoisonQueue(s.Publisher(), poison)
 			require.NoError(t, err)
 			requeue, err := requeuer.NewRequeuer(requeuer.Config{
-				Subscriber: s.subscriber(firstStage), SubscribeTopic: poison, Publisher: s.Publisher(),
+				Subscriber: s.subscriber(atLeastOnce), SubscribeTopic: poison, Publisher: s.Publisher(),
 				GeneratePublishTopic: func(requeuer.GeneratePublishTopicParams) (string, error) { return orders, nil },
 			}, watermill.NopLogger{})
 			require.NoError(t, err)
-			fanIn, err := fanin.NewFanIn(s.subscriber(firstStage), s.Publisher(), fanin.Config{SourceTopics: []string{source}, TargetTopic: orders}, nil)
+			fanIn, err := fanin.NewFanIn(s.subscriber(atLeastOnce), s.Publisher(), fanin.Config{SourceTopics: []string{source}, TargetTopic: orders}, nil)
 			require.NoError(t, err)
 
 			handled := make(chan *message.Message, 1)
-			s.route(orders, firstStage, func(msg *message.Message) error {
+			s.route(orders, atLeastOnce, func(msg *message.Message) error {
 				if msg.Metadata[requeuer.RetriesKey] != "2" {
 					return errors.New("cannot read \x00\xff")
 				}
@@ -151,7 +151,7 @@ func TestADeadLetterRecordThatPublisherPutsBackRevivesItsEvent(t *testing.T) {
 		return nil
 	}))
 	s.publish(topic, plain(t.Context(), "a", event.IDKey, "order-7"))
-	s.route(topic+".dlq", firstStage, func(record *message.Message) error { return s.Publisher().Publish(topic, record) })
+	s.route(topic+".dlq", atLeastOnce, func(record *message.Message) error { return s.Publisher().Publish(topic, record) })
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, s.db, "select exists (select from millrace.inbox where consumer = 'billing' and event_id = 'order-7' and state = 'done')")
 	}, patience, 10*time.Millisecond)

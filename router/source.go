@@ -55,7 +55,7 @@ func (r *Router) identifying(c *consumer, decode transport.Decoder) transport.De
 		return decode
 	}
 	identify := r.withIDs(c, message.PassthroughHandler)
-	if c.usersRouter { // as in secondstage.Subscription
+	if c.usersRouter { // as in transactional.Subscription
 		identify = middleware.IDFromUUID(identify)
 	}
 	return func(raw *message.Message, d event.Delivery, noTransaction bool) (*message.Message, error) {

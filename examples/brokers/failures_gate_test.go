@@ -34,7 +34,7 @@ func failures(t *testing.T, connect connector, url string, except ...string) {
 	t.Helper()
 	for topic, test := range map[string]func(*testing.T, rig){
 		"parking": aParkedEventBlocksOnlyItsKey, "replay": aDeadLetterIsPublishedAndReplayed, "shutdown": anInterruptedEventReturns,
-		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables, "unchanged": aNackedEventOfTheFirstStageKeepsItsPlace,
+		"refusal": eventsThatTheBrokerCannotKeepStayInTheOutbox, "retention": retentionEmptiesTheTables, "unchanged": aNackedEventOfTheAtLeastOnceModeKeepsItsPlace,
 	} {
 		if !slices.Contains(except, topic) {
 			t.Run(topic, func(t *testing.T) { test(t, rig{database{t, testkit.Migrated(t)}, connect, url, topic}) })
@@ -117,9 +117,9 @@ func retentionEmptiesTheTables(t *testing.T, r rig) {
 	}
 }
 
-func aNackedEventOfTheFirstStageKeepsItsPlace(t *testing.T, r rig) {
+func aNackedEventOfTheAtLeastOnceModeKeepsItsPlace(t *testing.T, r rig) {
 	var failed atomic.Bool
-	calls := r.firstStage(func(*message.Message) error {
+	calls := r.atLeastOnce(func(*message.Message) error {
 		if !failed.Swap(true) {
 			return errors.New("not yet")
 		}
@@ -212,8 +212,8 @@ func (r rig) runOn(running runner, handler message.NoPublishHandlerFunc) runner 
 	return running
 }
 
-// firstStage lets two replicas handle the events with NoTransaction on their own routers. It returns the event of each call.
-func (r rig) firstStage(handler message.NoPublishHandlerFunc, ids ...string) []string {
+// atLeastOnce lets two replicas handle the events with NoTransaction on their own routers. It returns the event of each call.
+func (r rig) atLeastOnce(handler message.NoPublishHandlerFunc, ids ...string) []string {
 	r.t.Helper()
 	testkit.Exec(r.t, r.db, "create table call (n serial, id text)")
 	for range 2 {

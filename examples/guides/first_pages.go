@@ -94,15 +94,15 @@ func AddMails(router *message.Router, p Millrace, mail func(ctx context.Context,
 	return nil
 }
 
-// FirstStage returns the replacements for a broker's publisher and subscriber.
-func FirstStage(p Millrace) (message.Publisher, message.Subscriber, error) {
+// AtLeastOnce returns the replacements for a broker's publisher and subscriber.
+func AtLeastOnce(p Millrace) (message.Publisher, message.Subscriber, error) {
 	publisher := p.Publisher()
 	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true})
 	return publisher, subscriber, err
 }
 
-// FirstStageWithPark returns a subscriber that parks failing events, so that the router needs no PoisonQueue.
-func FirstStageWithPark(router *message.Router, p Millrace) (message.Subscriber, error) {
+// AtLeastOnceWithPark returns a subscriber that parks failing events, so that the router needs no PoisonQueue.
+func AtLeastOnceWithPark(router *message.Router, p Millrace) (message.Subscriber, error) {
 	router.AddMiddleware(p.Middleware) // instead of PoisonQueue and Retry
 	park := &middleware.Park{For: 24 * time.Hour}
 	subscriber, err := p.SubscriberWith("billing", handlers.ConsumerConfig{NoTransaction: true, Park: park})

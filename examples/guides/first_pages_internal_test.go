@@ -62,10 +62,10 @@ func TestShippingGivesUpAfterItsHour(t *testing.T) {
 	require.Len(t, kit.DeadLetters(), 1)
 }
 
-func TestTheFirstStageWithParkHandlesOtherKeysAndRetriesTheFailedEvent(t *testing.T) {
+func TestTheAtLeastOnceModeWithParkHandlesOtherKeysAndRetriesTheFailedEvent(t *testing.T) {
 	kit := millracetest.New(t, millracetest.Config{})
 	router := message.NewDefaultRouter(nil)
-	subscriber, err := FirstStageWithPark(router, kit)
+	subscriber, err := AtLeastOnceWithPark(router, kit)
 	require.NoError(t, err)
 	var fixed atomic.Bool
 	var billed atomic.Int64

@@ -21,7 +21,7 @@ type Service struct {
 	PoisonTopic string
 	Processor   cqrs.EventProcessorConfig
 	Handlers    []cqrs.EventHandler
-	FirstStage  bool // the handlers take no transaction
+	AtLeastOnce bool // the handlers take no transaction
 }
 
 // Run sends the service's events, and runs its handlers on its router, until ctx ends.
@@ -39,7 +39,7 @@ func (s Service) Run(ctx context.Context, router *message.Router, logger watermi
 
 	router.AddMiddleware(p.Middleware)
 	processorConfig.SubscriberConstructor = nil // each consumer gets the name of its handler
-	consumers := handlers.NewCQRS(p, handlers.CQRSConfig{Consumer: handlers.ConsumerConfig{NoTransaction: s.FirstStage}})
+	consumers := handlers.NewCQRS(p, handlers.CQRSConfig{Consumer: handlers.ConsumerConfig{NoTransaction: s.AtLeastOnce}})
 	processor, err := consumers.NewEventProcessor(router, processorConfig)
 	if err != nil {
 		return err

@@ -31,7 +31,7 @@ func TestAServiceWithoutSettingsSurvivesAFaultADeployAndAKill(t *testing.T) {
 	t.Parallel()
 	var cases sync.WaitGroup // each case mostly waits for default time limits, so all run at once
 	for name, broker := range map[string]pipeline.Broker{"Kafka": "", "PostgreSQL": pipeline.Postgres} {
-		for _, way := range []string{declared, secondStage, firstStage} {
+		for _, way := range []string{declared, transactionalMode, atLeastOnce} {
 			cases.Go(func() { t.Run(way+" on "+name, func(t *testing.T) { survive(newBank(t, way, broker)) }) })
 		}
 	}
@@ -113,7 +113,7 @@ func (b *bank) judge() {
 	none("accounts out of order", `select account from (select account, n, min(seq) as seq from effect group by account, n) as first_effect
 		group by account having array_agg(n order by seq) <> array_agg(n order by n)`)
 	none("accounts that end with an old deposit", "select account from effect group by account having (array_agg(n order by seq desc))[1] <> max(n)")
-	if b.service.Way != firstStage { // there, a kill repeats the latest events of a key
+	if b.service.Way != atLeastOnce { // there, a kill repeats the latest events of a key
 		none("doubled deposits", "select n from effect group by n having count(*) > 1")
 	}
 	assert.Zero(b.t, testkit.Scan[int](b.t, b.db, "select count(*) from millrace.inbox where state = 'dead'"), "dead letters")

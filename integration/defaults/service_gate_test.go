@@ -28,9 +28,9 @@ const serviceVariable = "MILLRACE_TEST_SERVICE"
 
 // The ways to publish and consume.
 const (
-	declared    = "declared"
-	secondStage = "second stage"
-	firstStage  = "first stage"
+	declared          = "declared"
+	transactionalMode = "second stage"
+	atLeastOnce       = "first stage"
 )
 
 const accounts = 10
@@ -114,12 +114,12 @@ func (s *service) consume() (run func(context.Context) error, err error) {
 		book := func(ctx context.Context, tx *sql.Tx, d deposit) error { return s.book(ctx, tx, d) }
 		return nil, s.p.Consume(s.Consumer, handlers.ConsumerConfig{}, s.deposited().On(book))
 	}
-	subscriber, err := s.p.SubscriberWith(s.Consumer, handlers.ConsumerConfig{NoTransaction: s.Way == firstStage})
+	subscriber, err := s.p.SubscriberWith(s.Consumer, handlers.ConsumerConfig{NoTransaction: s.Way == atLeastOnce})
 	if err != nil {
 		return nil, err
 	}
 	router := message.NewDefaultRouter(watermill.NewSlogLogger(nil))
-	if s.Way == secondStage {
+	if s.Way == transactionalMode {
 		router.AddMiddleware(s.p.Middleware)
 	}
 	router.AddConsumerHandler("book", s.Topic, subscriber, func(msg *message.Message) error {

@@ -102,16 +102,16 @@ func TestTheMoveChangesOnlyWhatIsListed(t *testing.T) {
 	for _, driver := range []string{"postgres", "pgx"} {
 		t.Run("first stage/Kafka/"+driver, func(t *testing.T) {
 			t.Parallel()
-			compare(t, before, observe(t, firstStage(t, "", driver)), onKafka)
+			compare(t, before, observe(t, atLeastOnce(t, "", driver)), onKafka)
 		})
 		t.Run("first stage/PostgreSQL/"+driver, func(t *testing.T) {
 			t.Parallel()
-			compare(t, before, observe(t, firstStage(t, pipeline.Postgres, driver)), onPostgres)
+			compare(t, before, observe(t, atLeastOnce(t, pipeline.Postgres, driver)), onPostgres)
 		})
 	}
 	t.Run("second stage", func(t *testing.T) {
 		t.Parallel()
-		compare(t, before, observe(t, secondStage(t)), withTheTransaction)
+		compare(t, before, observe(t, transactionalMode(t)), withTheTransaction)
 	})
 }
 

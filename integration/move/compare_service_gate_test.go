@@ -104,8 +104,8 @@ func watermillStack(t *testing.T) stack {
 	}
 }
 
-// firstStage replaces only the publishers and the subscriber, as the guide says. Each setting that a handler could notice has its default.
-func firstStage(t *testing.T, broker pipeline.Broker, driver string) stack {
+// atLeastOnce replaces only the publishers and the subscriber, as the guide says. Each setting that a handler could notice has its default.
+func atLeastOnce(t *testing.T, broker pipeline.Broker, driver string) stack {
 	t.Helper()
 	_, dsn := testkit.MigratedDatabase(t)
 	db, group := testkit.Open(t, driver, dsn), testkit.Group(t)
@@ -149,8 +149,8 @@ func firstStage(t *testing.T, broker pipeline.Broker, driver string) stack {
 	return s
 }
 
-// secondStage gives the handler the transaction, and writes with the strict publishers, which refuse more than Publisher does.
-func secondStage(t *testing.T) stack {
+// transactionalMode gives the handler the transaction, and writes with the strict publishers, which refuse more than Publisher does.
+func transactionalMode(t *testing.T) stack {
 	t.Helper()
 	db, group := testkit.Migrated(t), testkit.Group(t)
 	wrap := func(p message.Publisher) message.Publisher { return outbox.WithKeys(outbox.WithEventIDs(p), orderKey) }

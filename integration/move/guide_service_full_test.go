@@ -64,16 +64,16 @@ func onWatermill(r *shopReplica) {
 	r.addHandlers(publisher, old.subscriber(r.db, "billing"), old.subscriber(r.db, "mailing"))
 }
 
-func inFirstStage(r *shopReplica) {
+func inAtLeastOnceMode(r *shopReplica) {
 	r.open()
-	publisher, billing, err := guides.FirstStage(r.p)
+	publisher, billing, err := guides.AtLeastOnce(r.p)
 	require.NoError(r.site.t, err)
 	mailing, err := r.p.SubscriberWith("mailing", handlers.ConsumerConfig{NoTransaction: true})
 	require.NoError(r.site.t, err)
 	r.addHandlers(publisher, billing, mailing)
 }
 
-func inSecondStage(r *shopReplica) {
+func inTransactionalMode(r *shopReplica) {
 	t := r.site.t
 	r.open()
 	r.inTx = func(ctx context.Context, fn func(context.Context) error) error {

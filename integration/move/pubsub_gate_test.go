@@ -29,11 +29,11 @@ func TestWatermillsSuiteFromTheOutboxToASubscriberOnPostgres(t *testing.T) {
 	runWatermillsSuite(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{})
 }
 
-func TestWatermillsSuiteInTheFirstStageOnKafka(t *testing.T) {
+func TestWatermillsSuiteInTheAtLeastOnceModeOnKafka(t *testing.T) {
 	runWatermillsSuite(t, pipeline.Config{Brokers: testkit.Kafka(t)}, handlers.ConsumerConfig{NoTransaction: true})
 }
 
-func TestWatermillsSuiteInTheFirstStageOnPostgres(t *testing.T) {
+func TestWatermillsSuiteInTheAtLeastOnceModeOnPostgres(t *testing.T) {
 	runWatermillsSuite(t, pipeline.Config{Broker: pipeline.Postgres}, handlers.ConsumerConfig{NoTransaction: true})
 }
 

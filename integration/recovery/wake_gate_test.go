@@ -237,7 +237,7 @@ func TestEarlyRoundsWaitForAnOpenBreaker(t *testing.T) {
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", events)
 	s.change("%", "due_at = now(), rounds = 2, attempts = 3")
-	testkit.Exec(t, s.db, "update millrace.inbox_call set since = now() - interval '8 seconds'") // so the scout's pause is a second
+	testkit.Exec(t, s.db, "update millrace.inbox_call set since = now() - interval '8 seconds'") // so the probe's pause is a second
 	var calls atomic.Int64
 	began := time.Now()
 	s.start(handlers.ConsumerConfig{Parallelism: workers}, handlers.Call(s.queued, "send", func(context.Context, string, job) (bool, error) {
@@ -250,7 +250,7 @@ func TestEarlyRoundsWaitForAnOpenBreaker(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(began), trials*time.Second)
 }
 
-func TestRetryAfterIsNoScout(t *testing.T) {
+func TestRetryAfterIsNoProbe(t *testing.T) {
 	t.Parallel()
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", 1)

@@ -81,8 +81,8 @@ func TestAWeakProviderGetsNoStorm(t *testing.T) {
 			t.Logf("early rounds:   %d calls for %d events in %s", early.calls, early.accepted, early.last.Sub(began).Round(time.Second))
 
 			require.Positive(t, early.accepted)
-			scoutRounds := int(time.Since(began) / time.Second)
-			require.LessOrEqual(t, early.calls, usual.calls+attempts*(2*early.accepted+scoutRounds), "a success allows two further rounds")
+			probeRounds := int(time.Since(began) / time.Second)
+			require.LessOrEqual(t, early.calls, usual.calls+attempts*(2*early.accepted+probeRounds), "a success allows two further rounds")
 			if c.events == 5000 {
 				require.Less(t, perEvent(early)-perEvent(usual), 1.5*attempts, "while rounds fail, a success adds one round, not two")
 			}

@@ -102,7 +102,7 @@ func TestADeadLetterRecordHasTheBytesFromBeforeTheUnmarshaler(t *testing.T) {
 			if way == "after parking" {
 				s.verdict.Store(&errNotYet)
 			}
-			secondStage(s.service, quickPark(), s.handler)
+			transactionalMode(s.service, quickPark(), s.handler)
 			switch way {
 			case "after parking":
 				s.awaitRows("parked", 1)
@@ -128,7 +128,7 @@ func TestADeadLetterRecordHasTheBytesFromBeforeTheUnmarshaler(t *testing.T) {
 func TestADeadLetterRecordSaysWhyItLacksTheOriginalBytes(t *testing.T) {
 	t.Parallel()
 	s := newSealedService(t, errNotYet)
-	secondStage(s.service, quickPark(), s.handler)
+	transactionalMode(s.service, quickPark(), s.handler)
 	s.awaitRows("parked", 1)
 	testkit.Exec(t, s.db, "update millrace.inbox set headers = headers - 'millrace_source'") // as 0.14.0 parks it
 	runs := len(s.seen())
@@ -147,7 +147,7 @@ func TestADeadLetterRecordSaysWhyItLacksTheOriginalBytes(t *testing.T) {
 func TestErasureRemovesTheBytesFromBeforeTheUnmarshaler(t *testing.T) {
 	t.Parallel()
 	s := newSealedService(t, errRefused)
-	secondStage(s.service, quickPark(), s.handler)
+	transactionalMode(s.service, quickPark(), s.handler)
 	s.deadLetterRecord(1)
 	shown, err := s.store.Show(t.Context(), s.name, "1")
 	require.NoError(t, err)

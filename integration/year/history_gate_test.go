@@ -63,8 +63,8 @@ var episodes = []string{
 	"reconcile; repair|explain",
 }
 
-// firstStageEpisodes are half of the episodes of prices.
-var firstStageEpisodes = []string{
+// atLeastOnceEpisodes are half of the episodes of prices.
+var atLeastOnceEpisodes = []string{
 	"add C T; faulty C N; ~; days 16|70; upkeep; upkeep; ~; triage C",
 	"add C T; faulty C 8; days 0|16; upkeep; ~; erase T; triage C",
 	"add C T; backup D; faulty|stuck C N; ~; restore D; faulty C N; upkeep",
@@ -125,7 +125,7 @@ func (d dice) pick(words ...string) string { return words[d.IntN(len(words))] }
 func (d dice) episode(consumer string) (h history) {
 	choice := episodes
 	if consumer == prices && d.IntN(2) == 0 {
-		choice = firstStageEpisodes
+		choice = atLeastOnceEpisodes
 	}
 	for _, step := range parse(d.pick(choice...)) {
 		if step == "~" {

@@ -127,7 +127,7 @@ func (w *world) serve(ctx context.Context, s shift, running []*consumer, logger 
 		for _, c := range p.consumers {
 			switch c.name {
 			case prices:
-				router := w.inFirstStage(p.Pipeline, s.releases[prices], logger)
+				router := w.inAtLeastOnceMode(p.Pipeline, s.releases[prices], logger)
 				defer router.Close()
 				start(ctx, prices, router)
 				if s.releases[prices].triage {

@@ -27,7 +27,7 @@ func plainRecord(topic, uuid, payload string) *kgo.Record {
 	}
 }
 
-func firstStageID(r *kgo.Record) string {
+func atLeastOnceID(r *kgo.Record) string {
 	return header.DeriveID(event.Delivery{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp}, r.Value)
 }
 
@@ -55,10 +55,10 @@ func TestASearchOfPayloadsFindsEachEventOfAnotherProducerOnce(t *testing.T) {
 	wanted[7].Headers = append(wanted[7].Headers, kgo.RecordHeader{Key: event.IDKey, Value: []byte("own")})
 	testkit.Produce(t, sent...)
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload) values ('own', $1, 'order 4711')`, topic)
-	dead := receive(t, db, wanted[0], firstStageID(wanted[0]), "dead")
+	dead := receive(t, db, wanted[0], atLeastOnceID(wanted[0]), "dead")
 	all := []string{
-		dead, receive(t, db, wanted[1], firstStageID(wanted[1]), "done"), receive(t, db, wanted[2], "u-1000", "done"),
-		receive(t, db, wanted[3], "of-an-unmarshaler", "done"), receive(t, db, wanted[4], firstStageID(wanted[4]), "discarded"), "u-2500", "own",
+		dead, receive(t, db, wanted[1], atLeastOnceID(wanted[1]), "done"), receive(t, db, wanted[2], "u-1000", "done"),
+		receive(t, db, wanted[3], "of-an-unmarshaler", "done"), receive(t, db, wanted[4], atLeastOnceID(wanted[4]), "discarded"), "u-2500", "own",
 	}
 	testkit.Exec(t, db, `insert into millrace.erased_event (event_id) values ($1)`, receive(t, db, wanted[6], "u-3000", "done"))
 

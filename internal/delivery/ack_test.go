@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
-	"github.com/millrace-go/millrace/internal/delivery/secondstage"
+	"github.com/millrace-go/millrace/internal/delivery/transactional"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/middleware"
 )
@@ -42,7 +42,7 @@ func newInFlight(ctx context.Context, t *testing.T) *inFlight {
 	closing, out := make(chan struct{}), make(chan *message.Message)
 	close(closing)
 	f.shared = lostcontext.NewTracker(closing, watermill.NopLogger{})
-	source, err := secondstage.NewSubscription(f.config, topic, nil, f.shared)
+	source, err := transactional.NewSubscription(f.config, topic, nil, f.shared)
 	require.NoError(t, err)
 	go func() {
 		msg := record(ctx, "e1", "{}")

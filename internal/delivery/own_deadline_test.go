@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/millrace-go/millrace/internal/delivery/firststage"
+	"github.com/millrace-go/millrace/internal/delivery/atleastonce"
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
@@ -25,7 +25,7 @@ func TestWithoutATransactionAHandlersOwnDeadlineIsNoTimeLimit(t *testing.T) {
 			source <- sent
 			router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
 				return func(msg *message.Message) ([]*message.Message, error) {
-					return firststage.ErrorNoteOf(msg).Around(h, msg)
+					return atleastonce.ErrorNoteOf(msg).Around(h, msg)
 				}
 			})
 			router.AddConsumerHandler("handler", topic, source, func(msg *message.Message) error {

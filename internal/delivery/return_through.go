@@ -62,13 +62,13 @@ func namedPublisher(ctx context.Context) message.Publisher {
 	if named == nil {
 		return nil
 	}
-	return outbox.WithEventIDs(transactional{named}) // each message keeps its UUID, as on Watermill
+	return outbox.WithEventIDs(inTransaction{named}) // each message keeps its UUID, as on Watermill
 }
 
 // transactional refuses a publisher that does not write in the transaction of the messages' context.
-type transactional struct{ message.Publisher }
+type inTransaction struct{ message.Publisher }
 
-func (t transactional) Publish(topic string, messages ...*message.Message) error {
+func (t inTransaction) Publish(topic string, messages ...*message.Message) error {
 	name := nameOf(t.Publisher)
 	if slices.Contains(brokerPublishers, name) {
 		return fmt.Errorf("%w, because %s would send them to a broker before the commit: use %s; "+

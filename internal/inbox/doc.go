@@ -45,7 +45,7 @@
 //     has the call of the handler.
 //  3. park.go lets a failed event wait. park_release_key.go lets its followers continue, and park_dead_letter.go gives it up.
 //  4. subscriber.go delivers a parked event again. subscriber_subscription.go has the loop, and lists its parts. Continue with
-//     subscriber_claim.go, subscriber_turn.go and once_parked.go.
+//     subscriber_claim.go, subscriber_key_run.go and once_parked.go.
 //  5. batch.go lets events share a transaction, and lists the files of a Batch. once_all.go uses the same transaction for a slice.
 //
 // Each other file adds one detail to the group whose prefix it has. The longer statements are in sql/, and each begins with a list

@@ -4,7 +4,7 @@ package inbox
 // topic. take.sql updates that row to done.
 //
 // The same statement usually also makes the key's next event, the follower, parked. It can even claim the follower, so that the
-// worker that has delivered this event continues with it at once. subscriber_turn.go has the worker's side.
+// worker that has delivered this event continues with it at once. subscriber_key_run.go has the worker's side.
 
 import (
 	"context"

@@ -18,8 +18,8 @@ import (
 	"github.com/millrace-go/millrace/internal/base/txcontext"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 	"github.com/millrace-go/millrace/internal/delivery"
-	"github.com/millrace-go/millrace/internal/delivery/firststage"
-	"github.com/millrace-go/millrace/internal/delivery/secondstage"
+	"github.com/millrace-go/millrace/internal/delivery/atleastonce"
+	"github.com/millrace-go/millrace/internal/delivery/transactional"
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
@@ -105,8 +105,8 @@ func NotePoisoned(msg *message.Message) (comesAgain bool) {
 	if failedOn == "" {
 		return false
 	}
-	if refuses, sent := secondstage.RefusesPoisonAck(msg, failedOn); sent {
+	if refuses, sent := transactional.RefusesPoisonAck(msg, failedOn); sent {
 		return refuses
 	}
-	return firststage.NotePoisoned(msg, failedOn)
+	return atleastonce.NotePoisoned(msg, failedOn)
 }

@@ -63,10 +63,10 @@ func TestTwoCQRSHandlersMoveToTheSubscriberAndBack(t *testing.T) {
 	s.requireEachEffectOnce()
 }
 
-func TestTwoCQRSHandlersMoveToTheFirstStageAndBack(t *testing.T) {
+func TestTwoCQRSHandlersMoveToTheAtLeastOnceModeAndBack(t *testing.T) {
 	t.Parallel()
 	s := newCQRSService(t)
-	s.firstStage = true
+	s.atLeastOnce = true
 	s.relay()
 	s.onWatermill()
 	s.flow()
@@ -112,7 +112,7 @@ type cqrsService struct {
 	written   int64
 	postponed atomic.Int64
 
-	firstStage bool
+	atLeastOnce bool
 }
 
 func newCQRSService(t *testing.T) *cqrsService {
@@ -166,7 +166,7 @@ func (s *cqrsService) onWatermill() {
 func (s *cqrsService) onSubscriber() {
 	service := move.Service{
 		DB: testkit.Open(s.t, "postgres", s.dsn), DatabaseURL: s.dsn, Brokers: s.brokers, Processor: s.processor(), Handlers: s.handlers(),
-		FirstStage: s.firstStage,
+		AtLeastOnce: s.atLeastOnce,
 	}
 	s.reading, s.stop = slices.Collect(maps.Keys(s.groups)), s.start(func(ctx context.Context) error {
 		return service.Run(ctx, message.NewDefaultRouter(watermill.NopLogger{}), watermill.NopLogger{})

@@ -17,11 +17,11 @@ func TestASecondMoveRepeatsNothingThatTheOldCodeHasHandled(t *testing.T) {
 	t.Parallel()
 	failing := map[string]error{"audit": nil, "billing": event.RetryAfter(errors.New("a bug"), time.Hour)}
 	for name, c := range map[string]struct {
-		firstStage bool
-		consumers  map[string]error
-		rows       string // of the inbox, before the rollback
-		oldCode    string // the last event that the old code handles
-		want       string // what Millrace's billing has handled in the end
+		atLeastOnce bool
+		consumers   map[string]error
+		rows        string // of the inbox, before the rollback
+		oldCode     string // the last event that the old code handles
+		want        string // what Millrace's billing has handled in the end
 	}{
 		"never started":            {false, nil, "0", "c", "d"},
 		"unread":                   {true, failing, "4", "c", "a d"},
@@ -32,7 +32,7 @@ func TestASecondMoveRepeatsNothingThatTheOldCodeHasHandled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := importedAlone(t)
-			s.consumeAlone(c.firstStage, "count(*) = "+c.rows+" from millrace.inbox", c.consumers)
+			s.consumeAlone(c.atLeastOnce, "count(*) = "+c.rows+" from millrace.inbox", c.consumers)
 			s.follow(s.run(3, rollingBack()...).Problems[0])
 			s.run(0, rollingBack()...)
 			s.exec("update "+offsets+` set offset_acked = (select "offset" from `+table+" where uuid = $1)", c.oldCode)
@@ -40,7 +40,7 @@ func TestASecondMoveRepeatsNothingThatTheOldCodeHasHandled(t *testing.T) {
 
 			s.run(0, s.importing("--broker", "postgres", "--plain-topic", s.topic)...)
 			s.exec("update millrace.inbox set due_at = now() where state = 'parked'")
-			s.consumeAlone(c.firstStage, "(select "+handledByBilling+") like '%d'", map[string]error{"billing": nil})
+			s.consumeAlone(c.atLeastOnce, "(select "+handledByBilling+") like '%d'", map[string]error{"billing": nil})
 			require.Equal(testkit.Promise(t), c.want, s.value(handledByBilling))
 			s.run(0, "reconcile", "run", "--broker", "postgres")
 		})

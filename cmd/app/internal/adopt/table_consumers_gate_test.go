@@ -19,13 +19,13 @@ import (
 func TestARollbackWithoutKafkaStrandsNothingOfAFailingConsumer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		firstStage bool
-		rows       string // of the inbox, once billing is stuck
+		atLeastOnce bool
+		rows        string // of the inbox, once billing is stuck
 	}{"unread": {true, "4"}, "parked": {false, "6"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := importedAlone(t)
-			s.consumeAlone(c.firstStage, "count(*) = "+c.rows+" from millrace.inbox", map[string]error{
+			s.consumeAlone(c.atLeastOnce, "count(*) = "+c.rows+" from millrace.inbox", map[string]error{
 				"audit": nil, "billing": event.RetryAfter(errors.New("a bug"), time.Hour),
 			})
 			s.writePlain("d")

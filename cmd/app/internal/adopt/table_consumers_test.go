@@ -91,15 +91,15 @@ func (s *shop) writePlain(ids ...string) {
 }
 
 // consumeAlone runs a relay and consumers until all is sent and the condition holds. Each consumer answers event b with its error.
-func (s *shop) consumeAlone(firstStage bool, until string, consumers map[string]error) {
+func (s *shop) consumeAlone(atLeastOnce bool, until string, consumers map[string]error) {
 	p, err := pipeline.New(s.db, pipeline.Config{Broker: pipeline.Postgres, NoDeadLetterRecords: true}, watermill.NopLogger{})
 	require.NoError(s.t, err)
 	router := message.NewDefaultRouter(watermill.NopLogger{})
-	if !firstStage {
+	if !atLeastOnce {
 		router.AddMiddleware(p.Middleware)
 	}
 	for name, failure := range consumers {
-		subscriber, err := p.SubscriberWith(name, handlers.ConsumerConfig{NoTransaction: firstStage})
+		subscriber, err := p.SubscriberWith(name, handlers.ConsumerConfig{NoTransaction: atLeastOnce})
 		require.NoError(s.t, err)
 		router.AddConsumerHandler(name, s.topic, subscriber, func(msg *message.Message) error {
 			if msg.UUID == "b" {

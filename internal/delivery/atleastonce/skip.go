@@ -1,0 +1,28 @@
+package atleastonce
+
+// A consumer may name its types. An event of another type never reaches the router, and the core skips it as it does in any consumer. But
+// its row gets the id that row_id.go chooses. So a skip never shares a row with another event that has the same event_id.
+
+import (
+	"errors"
+
+	"github.com/millrace-go/millrace/internal/delivery"
+	"github.com/millrace-go/millrace/internal/inbox"
+)
+
+// skip ends the attempt of an event that needs work, and has none of the consumer's types. The core's transaction records the skip, or finds
+// that the event must be parked for another process, or become a dead letter.
+func (v *visit) skip(effect *delivery.Effect) (delivery.Result, error) {
+	d := &v.d
+	if !v.place.awaitPrevious(d.Context()) { // the event may be parked, which must not block an earlier event that is delivered again
+		return delivery.Result{}, delivery.ErrOutOfOrder
+	}
+	permit := d.TakeStatementPermit()
+	defer permit.Give()
+	result, err := effect.Apply(d)
+	if v.id.wasFree && errors.Is(err, inbox.ErrPayloadMismatch) {
+		return delivery.Result{}, errRowAppeared
+	}
+	v.recorded = result.Ending == delivery.Applied || result.Ending == delivery.Duplicate
+	return result, err
+}
