@@ -96,8 +96,8 @@ func newCarelessService(t *testing.T, broker pipeline.Broker, consumers ...*care
 	return s
 }
 
-// bothStages returns a consumer for each stage and each way to hide an error.
-func bothStages() []*careless {
+// bothModes returns a consumer for each mode and each way to hide an error.
+func bothModes() []*careless {
 	return []*careless{{way: "first"}, {way: "first", poisons: true}, {way: "second"}, {way: "second", poisons: true}}
 }
 

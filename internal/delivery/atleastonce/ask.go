@@ -49,7 +49,7 @@ func (a *asker) needsWork(d *delivery.Delivery, id *rowID, place keyPlace, handl
 		return true, nil
 	}
 	id.wasFree = true
-	// Each further pass follows a change: the event has got another id, or the second stage's row has been checked.
+	// Each further pass follows a change: the event has got another id, or the row from transactional mode has been checked.
 	for {
 		askedID := d.Event().ID
 		isNew, err := a.isNew(d.Context(), d.Event(), id.uuid, place)

@@ -1,4 +1,4 @@
-// Package atleastonce runs a consumer with NoTransaction: the inbox row follows the ack of the user's router.
+// Package atleastonce runs a consumer in at-least-once mode (NoTransaction): the inbox row follows the ack of the user's router.
 //
 // It uses the same delivery.Consumer as any other consumer, with the router as its handler. Only the attempt differs:
 //

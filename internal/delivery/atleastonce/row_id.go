@@ -34,7 +34,7 @@ type rowID struct {
 	key         sameEvent // equal for the event and its certain duplicates
 	idMayRepeat bool      // another record with the same id and payload can be another event
 	spareID     string    // the id of the row, if another event has taken the event's own
-	// uuid is the message's UUID, if the consumer may have stored a row under it while it had a transaction (the second stage).
+	// uuid is the message's UUID, if the consumer may have stored a row under it in transactional mode.
 	uuid string
 	// wasFree means that the inbox was asked, and has shown no row of this event.
 	wasFree bool
@@ -136,7 +136,7 @@ func (r *rowID) findOwnRow() (ownRow, error) {
 // useTransactionalRow looks for a row under the message's UUID, or under the id that replaces it on a second topic. If that row is this very
 // record's, the delivery takes its id. Each delivery asks only once.
 //
-// After a switch between the stages, Kafka delivers some handled records again. Under a derived id, they would look new.
+// After a switch between the modes, Kafka delivers some handled records again. Under a derived id, they would look new.
 func (r *rowID) useTransactionalRow() error {
 	ctx, cancel := postgres.Settling(r.d.Context())
 	defer cancel()

@@ -1,11 +1,11 @@
 package transactional
 
-// A record without an event_id gets a different id in each stage of a move. With NoTransaction, the first stage, its id is derived from its
-// offset, because UUIDs may repeat. With a transaction, the second stage, its id is the message's UUID.
+// A record without an event_id gets a different id in each mode. In at-least-once mode (NoTransaction), its id is derived from its
+// offset, because UUIDs may repeat. In transactional mode, its id is the message's UUID.
 //
-// After a switch between the stages, Kafka delivers some handled records again: even an orderly stop does not commit every offset. Under
-// the other id, they would look new. So each stage also looks for the row that the other would have stored, and then uses that row's id.
-// This file does that for the second stage, and atleastonce/row_id.go for the first.
+// After a switch between the modes, Kafka delivers some handled records again: even an orderly stop does not commit every offset. Under
+// the other id, they would look new. So each mode also looks for the row that the other would have stored, and then uses that row's id.
+// This file does that for transactional mode, and atleastonce/row_id.go for at-least-once mode.
 
 import (
 	"context"
@@ -30,7 +30,7 @@ var (
 )
 
 const (
-	// lookupsAtOnce limits a topic's searches for rows of the first stage. With Batch, hundreds of messages arrive together.
+	// lookupsAtOnce limits a topic's searches for rows from at-least-once mode. With Batch, hundreds of messages arrive together.
 	lookupsAtOnce = 4
 
 	// fewDerived limits how many rows with a derived id are read to find a partition's highest offset among them. If the consumer has
@@ -38,7 +38,7 @@ const (
 	fewDerived = 1000
 )
 
-// atLeastOnceRows finds the rows that the first stage has stored for a consumer's topic. It is safe for concurrent use.
+// atLeastOnceRows finds the rows that at-least-once mode has stored for a consumer's topic. It is safe for concurrent use.
 //
 // Most records need no search. Whenever the subscriber gets a partition, the first search asks for the highest offset that has such a row.
 // No new such row can appear beyond it, because no other process reads the partition meanwhile.
@@ -47,7 +47,7 @@ type atLeastOnceRows struct {
 	schema, consumer, topic string
 
 	asking delivery.Permits // has lookupsAtOnce permits
-	ends   sync.Map         // a atLeastOnceEnd for each partition
+	ends   sync.Map         // an atLeastOnceEnd for each partition
 }
 
 // atLeastOnceEnd is the highest offset of a partition that may have a row with a derived id, or -1 if there is none.
@@ -65,7 +65,7 @@ func (r *atLeastOnceRows) end(partition int32, assignment <-chan struct{}) (offs
 	return end.offset, ok && end.assignment == assignment
 }
 
-// chooseID gives an event_id to a message that has only a UUID: the id of its row from the first stage, or else its UUID.
+// chooseID gives an event_id to a message that has only a UUID: the id of its row from at-least-once mode, or else its UUID.
 func (r *atLeastOnceRows) chooseID(msg *message.Message) error {
 	id, err := r.find(msg.Context(), msg.Payload)
 	switch {
@@ -80,7 +80,7 @@ func (r *atLeastOnceRows) chooseID(msg *message.Message) error {
 	return nil
 }
 
-// find returns the id of the row that the first stage has stored for the record, or "".
+// find returns the id of the row that at-least-once mode has stored for the record, or "".
 func (r *atLeastOnceRows) find(ctx context.Context, payload []byte) (id string, err error) {
 	record, located := delivery.Locate(ctx)
 	assignment := event.Stopping(ctx)

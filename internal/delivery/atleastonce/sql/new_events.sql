@@ -1,5 +1,5 @@
 -- Finds the events that have no inbox row, and whose keys are not blocked.
--- $1 consumer, $2 topic. Arrays as text: $3 event_ids, $4 SHA-256 of each columns.WaitKey, $5 UUIDs that the second stage would take
+-- $1 consumer, $2 topic. Arrays as text: $3 event_ids, $4 SHA-256 of each columns.WaitKey, $5 UUIDs that transactional mode would take
 -- as ids, empty for none, $6 their offsets.
 -- One row: their places in the arrays, from 0. Indexes: inbox_pkey, inbox_key_pkey.
 select array(

@@ -1,4 +1,4 @@
--- Finds the row that the first stage has stored for a record without an event_id.
+-- Finds the row that at-least-once mode has stored for a record without an event_id.
 -- $1 consumer, $2 the record's derived id.
 -- One row: whether that row exists, and whether the consumer has any row with a derived id. Index: inbox_pkey, as in new_events.sql.
 select (select true from {{schema}}.inbox
