@@ -50,7 +50,7 @@ func redirectError(last *http.Request, succeeded bool, end error) (err error) {
 	return event.Permanent(err)
 }
 
-// statusError marks err by a status outside 2xx. If the request was repeated, a refusal says nothing about its first copy.
+// statusError marks err by a status outside 2xx. If the request was repeated, a refusal says nothing about the first one.
 func statusError(response *http.Response, err error, repeated bool) error {
 	status := response.StatusCode
 	if status < 400 {

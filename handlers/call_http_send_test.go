@@ -115,7 +115,7 @@ func TestOnlyARequestThatWasNeverWrittenIsRefusedByTheNetwork(t *testing.T) {
 	assert.Equal(t, "permanent", post("/303/drop"))
 	assert.Equal(t, "again", post("/302/%25zz"), "the Location cannot be parsed")
 	assert.Equal(t, "done", post("/200"))
-	assert.Equal(t, "again", post("/drop-once/429"), "net/http has repeated the request, and only that copy was refused")
+	assert.Equal(t, "again", post("/drop-once/429"), "net/http has repeated the request, and only that duplicate was refused")
 	assert.Equal(t, "again", marksOfSending(t, around(giveUp), http.MethodPost, server.URL))
 
 	ended, cancel := context.WithCancel(t.Context())

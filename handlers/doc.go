@@ -1,6 +1,6 @@
 // Package handlers declares events, and routes them to your functions. A handler's writes commit together with the record that its
 // event was handled, so each event takes effect once. A Watermill handler with [ConsumerConfig.NoTransaction] instead runs at least once,
-// and later copies are dropped.
+// and duplicates are dropped.
 //
 // Declare each type of event once, as an [Event]. An aggregate is the business object that an event is about, such as one order. The
 // events of one aggregate arrive in order:

@@ -1,5 +1,5 @@
 // Package inbox makes each event take effect once per consumer, and keeps the events that failed. A consumer with NoTransaction
-// writes its row after the handler, so it handles each event at least once, and drops later copies.
+// writes its row after the handler, so it handles each event at least once, and drops duplicates.
 //
 // A service rarely calls this package, because a pipeline or the middleware does. Its handlers need [ErrInfrastructure] to wait for
 // another system, and its settings name [Policy] and [Isolation]. Without a router, use [NewStore] and [Store.Once]:

@@ -136,7 +136,7 @@ func TestRequestsThatEndConnectionsAreHalved(t *testing.T) {
 	}))
 }
 
-func TestLostAnswersToLargeRequestsDoubleAndRefuseNothing(t *testing.T) {
+func TestLostAnswersToLargeRequestsDuplicateAndRefuseNothing(t *testing.T) {
 	t.Parallel()
 	for name, messages := range map[string][]*message.Message{
 		"many records": keyed("k", 0, 500), "one record": {event.New("test", make([]byte, 50_000))},

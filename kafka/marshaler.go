@@ -237,7 +237,7 @@ func identify(msg *message.Message, d event.Delivery) error {
 }
 
 // undecoded returns the message for a record that the Unmarshaler refused: the raw value and the headers that are valid text. The
-// event_id is always derived, so a damaged copy cannot take the identity of the good record.
+// event_id is always derived, so a damaged duplicate cannot take the identity of the good record.
 func undecoded(record *sarama.ConsumerMessage) *message.Message {
 	id := header.DeriveID(delivery(record), record.Value)
 	msg := message.NewMessage(id, record.Value)

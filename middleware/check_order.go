@@ -9,7 +9,7 @@ import (
 	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
-// ErrOrder means that middleware is in a place where it loses events or doubles effects. The text names the middleware and says
+// ErrOrder means that middleware is in a place where it loses events or duplicates effects. The text names the middleware and says
 // where it belongs. CheckOrder returns it before the router runs. Dedup logs it with a handler's first events. After a failed
 // attempt, Dedup may return it or store it with a dead letter: see docs/guides/middleware.md#order-of-middleware.
 var ErrOrder = order.ErrOrder

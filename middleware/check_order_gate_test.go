@@ -163,7 +163,7 @@ func tryOrders(t *testing.T, orders []string, batch, failures int, fail func() e
 	}
 }
 
-func TestNoOrderOfWatermillsMiddlewareLosesOrDoublesAnEvent(t *testing.T) {
+func TestNoOrderOfWatermillsMiddlewareLosesOrDuplicatesAnEvent(t *testing.T) {
 	orders := append(arrangements("Retry", "PoisonQueue", "Deduplicator"),
 		"Deduplicator OwnRecoverer Dedup", "Dedup Recoverer CircuitBreaker Retry", "Dedup OwnRetry", "DeadLetter OwnRetry Deduplicator Dedup",
 		"DeadLetter OwnRetry OwnRecoverer Dedup Deduplicator", "Deduplicator DeadLetter OwnRetry OwnRecoverer Dedup")

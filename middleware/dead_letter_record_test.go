@@ -240,7 +240,7 @@ func TestAReturnedDeadLetterDoesNotRepeatAnotherRepair(t *testing.T) {
 	mended("orders", r.lastRecord())
 	require.Equal(testkit.Promise(t), 1, r.effects(), "the replay has the event")
 	require.Equal(t, 1, r.rows("parked"))
-	require.Zero(t, r.rows("blocked"), "no copy waits behind the replay")
+	require.Zero(t, r.rows("blocked"), "no duplicate waits behind the replay")
 }
 
 func TestKeysAndIDsTooLongForAnIndexAreStored(t *testing.T) {

@@ -66,7 +66,7 @@ func TestAnEventDeliveredThreeTimesActsOnce(t *testing.T) {
 	}
 }
 
-func TestOfTwoCopiesAtTheSameInstantOneActsAndTheOtherIsAcknowledged(t *testing.T) {
+func TestOfTwoDuplicatesAtTheSameInstantOneActsAndTheOtherIsAcknowledged(t *testing.T) {
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -88,7 +88,7 @@ func TestOfTwoCopiesAtTheSameInstantOneActsAndTheOtherIsAcknowledged(t *testing.
 			<-entered
 			require.Eventually(t, func() bool {
 				return r.count(`select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`) == 1
-			}, patience, tick, "the other copy waits for the first")
+			}, patience, tick, "the duplicate waits for the first")
 			close(leave)
 
 			require.NoError(t, <-results)

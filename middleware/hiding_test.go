@@ -101,7 +101,7 @@ func TestMiddlewareThatActsUnseenInTheTransactionCommitsNothing(t *testing.T) {
 	}
 }
 
-func TestDuplicatorAfterDedupDoublesNoReturnedMessage(t *testing.T) {
+func TestDuplicatorAfterDedupDuplicatesNoReturnedMessage(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	dedup := middleware.Dedup{DB: r.db, Consumer: "billing", Outbox: r.outbox, OutboxTopic: "mails", Logger: &testkit.Log{}}.Middleware

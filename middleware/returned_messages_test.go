@@ -35,7 +35,7 @@ func TestReturnedMessagesShareTheFateOfTheEffect(t *testing.T) {
 		event.Meta(event.TraceparentKey, "trace"), event.Meta(event.TracestateKey, "state"))
 	r.deliver(in, in)
 
-	require.Equal(t, 2, calls.get(), "failed, succeeded; the second copy was not handled")
+	require.Equal(t, 2, calls.get(), "failed, succeeded; the duplicate was not handled")
 	require.Equal(testkit.Promise(t), 1, r.effects())
 	require.Empty(t, direct.messages, "nothing is left for the router to publish")
 	out := r.published()
@@ -145,7 +145,7 @@ func TestReturnedMessagesWithoutAnOutboxAreRefusedNotLost(t *testing.T) {
 	require.Zero(testkit.Promise(t), r.effects())
 }
 
-// A handler may pass the incoming message on, changed. Its next attempt gets the message as it was, and a copy is still known as one.
+// A handler may pass the incoming message on, changed. Its next attempt gets the message as it was, and a duplicate is still known as one.
 func TestWhatAHandlerDoesToItsMessageIsGoneInTheNextAttempt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

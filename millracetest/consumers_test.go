@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/router"
 )
 
-func TestRollBackFirstDoublesOnlyWritesOutsideTheTransaction(t *testing.T) {
+func TestRollBackFirstDuplicatesOnlyWritesOutsideTheTransaction(t *testing.T) {
 	t.Parallel()
 	kit := millracetest.New(t, millracetest.Config{
 		Setup: tables, RollBackFirst: true, Router: router.Config{Retry: middleware.Retry{MaxRetries: middleware.NoRetries}},

@@ -46,7 +46,7 @@ func TestAPoisonQueueTakesNoEventWhoseHandlerReturnsOnStopping(t *testing.T) {
 	}
 }
 
-// requireNoPoisonCopy checks that no event that came again also has a copy, whose repair would double its effect.
+// requireNoPoisonCopy checks that no event that came again also has a copy, whose repair would duplicate its effect.
 func (s *carelessService) requireNoPoisonCopy() {
 	s.t.Helper()
 	require.Zero(testkit.Promise(s.t), testkit.Scan[int](s.t, s.db, "select count(*) from millrace.outbox where topic = $1", s.poisoned))

@@ -10,7 +10,7 @@
 //	err = p.Serve(ctx, router.Run) // runs both, and closes the pipeline after the router
 //
 // A handler that keeps its own pool needs no middleware: set NoTransaction with [Pipeline.SubscriberWith]. Each event is then handled at
-// least once, and later copies are dropped. See docs/guides/move-from-watermill.md.
+// least once, and duplicates are dropped. See docs/guides/move-from-watermill.md.
 //
 // A service without a router needs [Pipeline.Consume], [Pipeline.JoinTx] and [Pipeline.Outbox]. It gives Serve a function that runs
 // its servers, or nil:
@@ -29,7 +29,7 @@
 //   - The outbox is the table into which you write events, in your own transaction. The relay sends them from there to the broker.
 //   - A consumer is a name under which events are handled, like a Kafka consumer group.
 //   - The inbox is the table with one row for each consumer and event. If the broker delivers an event that already has a row,
-//     that delivery is a duplicate, or copy.
+//     that delivery is a duplicate.
 //   - An event's effect is what its handler writes in the transaction that inserts the inbox row.
 //   - An event's key is its partition key. Events with the same topic and key stay in order.
 //   - An attempt is one run of a handler. A round is all attempts of one delivery.

@@ -322,7 +322,7 @@ func TestAMessageThatGetsAnotherIDAndPayloadInFrontIsThatEvent(t *testing.T) {
 	})
 	var handled atomic.Int32
 	m.run(func(*message.Message) error { handled.Add(1); return nil }, unwrapping, m.p.Middleware)
-	m.write("a", "its copy")
+	m.write("a", "its duplicate")
 	m.awaitTrue("select (select count(*) from millrace.inbox) + count(*) = 2 from millrace.inbox_duplicate")
 	require.Equal(testkit.Promise(t), "inner done", m.rows())
 	require.EqualValues(testkit.Promise(t), 1, handled.Load())

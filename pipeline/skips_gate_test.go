@@ -217,7 +217,7 @@ func TestMiddlewareOverrulesAPresumedSkip(t *testing.T) {
 	require.Equal(t, []string{tenant, tenant}, testkit.Column[string](t, s.db, "select role from effect"))
 }
 
-func TestTheCopiesOfASkipAreCompared(t *testing.T) {
+func TestTheDuplicatesOfASkipAreCompared(t *testing.T) {
 	s := newSkipper(t, release{})
 	forged := s.record(0, "viewed")
 	forged.Value = []byte("other")

@@ -117,7 +117,7 @@ func TestWatermillsMiddlewareOfAConsumerIsRolledBackOnlyWhenItActs(t *testing.T)
 	wrapped := func(h message.HandlerFunc) message.HandlerFunc { return ignoreErrors(h) }
 	timeout, retry := wmiddleware.Timeout(time.Minute), wmiddleware.Retry{MaxRetries: 1}.Middleware
 	require.ElementsMatch(testkit.Promise(t), []string{
-		"healthy done 1", "ignored parked 0 move IgnoreErrors", "wrapped parked 0 move IgnoreErrors", "retried done 1", "doubled parked 0 move Duplicator",
+		"healthy done 1", "ignored parked 0 move IgnoreErrors", "wrapped parked 0 move IgnoreErrors", "retried done 1", "duplicated parked 0 move Duplicator",
 	}, outcomes(t, func(r *router.Router, write message.NoPublishHandlerFunc) error {
 		failing := func(times int) message.NoPublishHandlerFunc {
 			return func(msg *message.Message) error {
@@ -132,7 +132,7 @@ func TestWatermillsMiddlewareOfAConsumerIsRolledBackOnlyWhenItActs(t *testing.T)
 			r.Handle("ignored", "orders", failing(9), ignoreErrors, middleware.Recoverer),
 			r.Handle("wrapped", "orders", failing(9), wrapped),
 			r.Handle("retried", "orders", failing(1), timeout, retry),
-			r.Handle("doubled", "orders", write, wmiddleware.Duplicator))
+			r.Handle("duplicated", "orders", write, wmiddleware.Duplicator))
 	}))
 }
 

@@ -86,7 +86,7 @@ func TestASubscriptionNacksADroppedParkedEventThatItCannotGiveUp(t *testing.T) {
 	require.Equal(t, "e1 parked", s.rows())
 }
 
-// A random UUID differs in each delivery of a record, so as an id it would double the effect.
+// A random UUID differs in each delivery of a record, so as an id it would duplicate the effect.
 func TestASubscriptionKeepsTheDerivedIDOfAMessageWithARandomUUID(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)

@@ -149,7 +149,7 @@ func TestAnEffectBetweenTwoEndsOfItsBatchIsNamed(t *testing.T) {
 }
 
 // Each of the others writes one row directly and queues another. Both must exist once, or the event must be a dead letter.
-func TestAnEffectThatEndsItsBatchDoublesNoOtherEvent(t *testing.T) {
+func TestAnEffectThatEndsItsBatchDuplicatesNoOtherEvent(t *testing.T) {
 	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		r := newBatchRig(t, driver, inbox.BatchConfig{})

@@ -4,7 +4,7 @@ package atleastonce
 // these facts back. The pipeline's Middleware, middleware.Timeout and the pipeline's Publisher write to it.
 //
 // A PoisonQueue publishes a poison copy, and then acks. Either the copy is written and the ack counts, or the copy is dropped and the ack
-// is refused. If the copy were written and the event came again, the copy's repair would double the effect. NotePoisoned chooses one of
+// is refused. If the copy were written and the event came again, the copy's repair would duplicate the effect. NotePoisoned chooses one of
 // the two, and judgeAck must agree with it.
 
 import (

@@ -31,8 +31,8 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 		"a row or a block":    {places: []int64{0}},
 		"another key":         {key: "other"},
 		"another UUID":        {uuid: "the Unmarshaler's"},
-		"a copy meanwhile":    {during: deliver("x")},
-		"a copy afterwards":   {after: deliver("x")},
+		"a duplicate during":  {during: deliver("x")},
+		"a duplicate after":   {after: deliver("x")},
 		"a parking meanwhile": {during: (*lookahead).forget},
 		"its time is over":    {after: func(m *lookahead) { m.answers[0].until = time.Now() }},
 		"it is used": {after: func(m *lookahead) {

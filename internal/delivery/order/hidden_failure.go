@@ -22,7 +22,7 @@ import (
 	"github.com/millrace-go/millrace/internal/process/guard"
 )
 
-const hidingWarning = "Middleware can commit a part of an effect, or double it"
+const hidingWarning = "Middleware can commit a part of an effect, or duplicate it"
 
 var (
 	errHidden   = errors.New("the handler failed and its middleware returned no error: return the error, or roll back to a savepoint")

@@ -1,4 +1,4 @@
-// Package order finds middleware in a place where it loses events or doubles effects: around Dedup, or inside its transaction.
+// Package order finds middleware in a place where it loses events or duplicates effects: around Dedup, or inside its transaction.
 // Dedup stands here for whatever begins the handler's transaction.
 //
 // A router does not list its middleware, and middleware is only a function. So this package reads function and file names, from
@@ -48,7 +48,7 @@ func (k Kind) harm() string {
 	if k == Throttle {
 		return "Throttle inside an attempt can turn healthy events into dead letters"
 	}
-	return "Middleware can lose events or double their effects"
+	return "Middleware can lose events or duplicate their effects"
 }
 
 // transaction names what begins the handler's transaction on a user's router. Each user has written one of the two.

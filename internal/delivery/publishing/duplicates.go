@@ -16,8 +16,8 @@ import (
 	"github.com/millrace-go/millrace/internal/format/header"
 )
 
-//go:embed sql/has_copy.sql
-var hasCopySQL string
+//go:embed sql/has_duplicate.sql
+var hasDuplicateSQL string
 
 // withoutDuplicates removes the duplicates from drafts, with one statement. They must all carry the same transaction.
 func (p *Publisher) withoutDuplicates(topic string, drafts []*draft) ([]*draft, error) {
@@ -30,7 +30,7 @@ func (p *Publisher) withoutDuplicates(topic string, drafts []*draft) ([]*draft, 
 		ids, hashes = append(ids, d.id()), append(hashes, hex.EncodeToString(hash[:]))
 	}
 	ctx, isDuplicate := drafts[0].Context(), map[*draft]bool{}
-	err := postgres.EachIn(ctx, txcontext.From(ctx), postgres.Statement(hasCopySQL, p.schema), []any{ids, topic, hashes}, func(scan postgres.Scan) error {
+	err := postgres.EachIn(ctx, txcontext.From(ctx), postgres.Statement(hasDuplicateSQL, p.schema), []any{ids, topic, hashes}, func(scan postgres.Scan) error {
 		var i int
 		if err := scan(&i); err != nil {
 			return err

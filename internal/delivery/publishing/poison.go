@@ -99,7 +99,7 @@ func (p *Publisher) linkDerived(d *draft) error {
 
 // NotePoisoned tells a consumer on a user's router if a PoisonQueue publishes its message. Call it for each published message.
 //
-// comesAgain means that the consumer will refuse the PoisonQueue's ack. Do not write the copy then: its repair would double the effect.
+// comesAgain means that the consumer will refuse the PoisonQueue's ack. Do not write the copy then: its repair would duplicate the effect.
 func NotePoisoned(msg *message.Message) (comesAgain bool) {
 	failedOn := header.FailedOn(msg.Metadata)
 	if failedOn == "" {
