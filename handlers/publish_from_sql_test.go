@@ -121,7 +121,7 @@ func TestSQLRefusesBadEventsAndSaysWhy(t *testing.T) {
 	}
 }
 
-func TestAWritersRightsSufficeForPublishAndNoOthers(t *testing.T) {
+func TestAWritersPrivilegesSufficeForPublishAndNoOthers(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	const publish = "select millrace.publish('seats', 'sold', aggregate_type => 'seat', aggregate_id => '1', tombstone => true)"

@@ -19,7 +19,7 @@ import (
 //
 // You can call Every in any number of processes: each tick is published once, by the database's clock. If ticks were missed because no
 // process ran, only the last missed tick is published. A new series begins at its next scheduled time. The database role needs the
-// rights to write events.
+// privileges to write events.
 //
 // The key, "berlin" above, distinguishes several series of the same Event. It has 1 to 255 bytes of UTF-8. Keep it when you change the
 // schedule. It is also the partition key, unless the event has an aggregate or a key of its own. If several databases send the series

@@ -93,7 +93,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 //
 // A permanent error (event.IsPermanent) concerns only its message: ErrTooLarge, an invalid topic name, or a record that the
 // broker refused when sent alone. Any other error is not the message's fault, and the outcome may be unknown. Until a topic's
-// partitions are known, each failure concerns the whole topic: ErrUnknownTopic, a missing right, an error of
+// partitions are known, each failure concerns the whole topic: ErrUnknownTopic, a missing privilege, an error of
 // PublisherConfig.CheckPartitions, or no answer from any broker.
 func (p *Publisher) Produce(
 	ctx context.Context,

@@ -14,7 +14,7 @@ import (
 )
 
 // recognise implements transport.Kafka.Recognise. The outbox's receipts come first, because they show only its own events, and need no
-// right to read the topics.
+// privilege to read the topics.
 func (p *Publisher) recognise(ctx context.Context, sent []transport.Placed, topics []string) (string, error) {
 	var receipts, records fits
 	var unread error

@@ -26,7 +26,7 @@ import (
 // A permanent error makes a dead letter at once. A replayed dead letter gets the whole time again, or with MaxRounds only one round.
 type Park struct {
 	// For is how long a failing event is retried. The time begins when the event fails again after it was parked. The first round
-	// that fails after that time makes a dead letter. The consumer's role needs rights on the table inbox_call, which stores the start.
+	// that fails after that time makes a dead letter. The consumer's role needs privileges on the table inbox_call, which stores the start.
 	//
 	// The waits that a refused call asks for extend the time, to at most 7 days. An event that keeps causing an infrastructure error
 	// stays parked without a limit, as [DeadLetter] describes.

@@ -67,7 +67,7 @@ func (s server) create(ctx context.Context, template string) (string, error) {
 	name := "millracetest_" + strings.ToLower(rand.Text())
 	_, err := postgres.Exec(ctx, s.admin, "create database "+name+" template "+template)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
-		err = fmt.Errorf("give the role the right CREATEDB: %w", err)
+		err = fmt.Errorf("give the role the CREATEDB privilege: %w", err)
 	}
 	return name, err
 }

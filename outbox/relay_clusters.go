@@ -71,7 +71,7 @@ func (s *session) watchCluster(ctx context.Context, kafka *transport.Kafka) {
 			s.keeper.expire(err)
 			return
 		}
-		if err != nil { // outages and missing rights have their own lines
+		if err != nil { // outages and missing privileges have their own lines
 			s.sub.logger.Debug("The relay's cluster was not checked", watermill.LogFields{"error": err.Error()})
 		}
 	}

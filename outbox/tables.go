@@ -115,7 +115,7 @@ func Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 // The answer is final, because Lookup waits for a transaction that is still open or committing. It also waits until a synchronous
 // standby has the event. ctx limits both waits. After any error the outcome is still unknown.
 //
-// Lookup needs a primary and the right to insert into the outbox. It leaves no row behind.
+// Lookup needs a primary and the privilege to insert into the outbox. It leaves no row behind.
 func (t Tables) Lookup(ctx context.Context, db *sql.DB, eventID string) (Outcome, error) {
 	outcome, err := t.lookup(ctx, db, eventID)
 	if err != nil {

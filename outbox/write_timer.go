@@ -126,7 +126,7 @@ func (s *Subscriber) fireTimers(ctx context.Context) (wait func()) {
 	return firing.Wait
 }
 
-// fireDueTimers fires the timers that are due. A role without the rights for timers can still relay.
+// fireDueTimers fires the timers that are due. A role without the privileges for timers can still relay.
 func (s *Subscriber) fireDueTimers(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -19,7 +19,7 @@ import (
 //	GET /metrics  all metrics of this pipeline, for Prometheus
 //	GET /livez    200 while the process answers
 //	GET /readyz   200 while the pipeline and the handlers of Subscriber run, and PostgreSQL answers; a full pool may last 30 s.
-//	              503 with the remedy while the database lacks a migration or a right without which events stop.
+//	              503 with the remedy while the database lacks a migration or a privilege without which events stop.
 //	              503 while a Transport's Ping fails, or one of its subscriptions is down
 //
 // The metrics go into your registerer. If that is a registry, such as prometheus.DefaultRegisterer, /metrics serves all of it. With nil,

@@ -27,7 +27,7 @@ func (p *Pipeline) migrateInTime() error {
 }
 
 // requireMigrations fails if a migration is pending, or applies it with Migrate. If none is pending, it takes no lock and needs no
-// owner's rights.
+// owner's privileges.
 func (p *Pipeline) requireMigrations(ctx context.Context, migrate bool) error {
 	config := migrations.Config{Schema: p.config.Schema, Logger: p.logger}
 	all, err := migrations.Status(ctx, p.db, config)
@@ -49,7 +49,7 @@ func (p *Pipeline) requireMigrations(ctx context.Context, migrate bool) error {
 	p.logger.Info("Migrating the tables", watermill.LogFields{"schema": config.Schema, "from": all[first].Version - 1, "to": len(all)})
 	err = migrations.Up(ctx, p.db, config)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
-		return fmt.Errorf(`%w, and the role lacks a right to migrate (%w): run "millrace migrate up" as the role that owns the tables or will own them`, lacking, err)
+		return fmt.Errorf(`%w, and the role lacks a privilege to migrate (%w): run "millrace migrate up" as the role that owns the tables or will own them`, lacking, err)
 	}
 	return err
 }

@@ -67,7 +67,7 @@ func (b *books) send(n int) {
 	require.NoError(b.t, b.client.ProduceSync(b.t.Context(), records...).FirstErr())
 }
 
-// start runs the consumer with a consumer's rights.
+// start runs the consumer with a consumer's privileges.
 func (b *books) start(dsn string) (p *pipeline.Pipeline, stop func()) {
 	b.t.Helper()
 	return b.startOn(testkit.Open(b.t, "postgres", testkit.As(b.t, dsn, migrations.Consumer, migrations.Writer)))

@@ -22,7 +22,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// earlyService is a service with the least rights, which starts before its database is prepared. Its handler fails once.
+// earlyService is a service with the least privileges, which starts before its database is prepared. Its handler fails once.
 type earlyService struct {
 	*pipeline.Pipeline
 	t         *testing.T

@@ -23,7 +23,7 @@ const (
 // inbox to find missing events. Retention then deletes old rows. Each job uses one connection of the pool. You can turn upkeep on in
 // any number of processes, because only one process at a time runs each job.
 //
-// The database role needs the rights of reconcile and retention. If it lacks them, upkeep deletes nothing, and logs why. It also
+// The database role needs the privileges of reconcile and retention. If it lacks them, upkeep deletes nothing, and logs why. It also
 // deletes nothing if another process that runs retention may be set to keep more rows: see retention.Config.Yield.
 type UpkeepConfig struct {
 	// Mode turns upkeep on or off. The zero value leaves the choice to the constructor: with New, upkeep is off.

@@ -35,8 +35,8 @@ var ErrHandlerHangs = errors.New("a handler hangs")
 // Health returns nil while events can flow, and otherwise an error that names each problem:
 //   - The router is not running.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
-//   - The database lacks a migration, or the role a right, without which the events of this process stop. Other missing
-//     rights are only logged.
+//   - The database lacks a migration, or the role a privilege, without which the events of this process stop. Other missing
+//     privileges are only logged.
 //   - Unsent events count as sent, because the outbox hands out positions again.
 //   - The relay has no lease, its statements or sends fail, or it holds a topic, such as a missing dead-letter topic.
 //   - A subscriber has ended its subscription, or no handler has subscribed to a result of Subscriber. A result that you have closed

@@ -23,7 +23,7 @@ const (
 // UpkeepConfig makes a Router run retention in its own process, so that the tables do not grow without end. Any number of processes
 // may do so: a lease lets one work at a time. It uses one connection of the pool.
 //
-// Upkeep deletes nothing, and logs why, if the role lacks the rights of retention or another cleaner may keep more. See
+// Upkeep deletes nothing, and logs why, if the role lacks the privileges of retention or another cleaner may keep more. See
 // retention.Config.Yield.
 type UpkeepConfig struct {
 	// Mode turns upkeep on or off.
@@ -34,7 +34,7 @@ type UpkeepConfig struct {
 	Retention retention.Config
 
 	// Reconciliation is optional. Give it a ledger.Schedule whose ledger has Config.OtherBroker. The router runs and closes it, and
-	// deletes an event only after a run has seen it. The role then also needs the rights of reconcile. By default, the broker's
+	// deletes an event only after a run has seen it. The role then also needs the privileges of reconcile. By default, the broker's
 	// acknowledgement replaces a reconciliation.
 	Reconciliation Schedule
 }

@@ -51,7 +51,7 @@ func TestUpkeepWaitsForItsReconciliation(t *testing.T) {
 	require.Eventually(t, func() bool { return r.RetentionStats().Kept[retentionrule.KeptUnreconciled] == 1 }, time.Minute, 10*time.Millisecond)
 }
 
-func TestUpkeepWithoutRightsLogsWhyAndTheRelayWorks(t *testing.T) {
+func TestUpkeepWithoutPrivilegesLogsWhyAndTheRelayWorks(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, oldEvent)

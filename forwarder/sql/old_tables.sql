@@ -1,5 +1,5 @@
 -- Lists the message tables of watermill-sql that "millrace adopt" has not taken over. Their names can be configured, so it
--- goes by their columns. It reads only the catalog, which needs no rights. One row: at most 20 names, or ''.
+-- goes by their columns. It reads only the catalog, which needs no privileges. One row: at most 20 names, or ''.
 select coalesce(string_agg(name, ', ' order by name), '') from (
   select c.oid::regclass::text as name
   from pg_class c

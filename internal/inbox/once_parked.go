@@ -104,7 +104,7 @@ func (r *storedRow) take(t *effectTx, e *Event, budget time.Duration, deadHash [
 func (r *storedRow) releasesLater() bool { return r.keyStillBlocked && r.row.fixedSnapshot }
 
 // releaseIn releases the key as the last step of t before its commit, unless releasesLater. It first restores the session's role,
-// because the effect may have run SET LOCAL ROLE, and so lost the rights on the inbox.
+// because the effect may have run SET LOCAL ROLE, and so lost the privileges on the inbox.
 func (r *storedRow) releaseIn(t *effectTx) error {
 	if !r.keyStillBlocked || r.releasesLater() {
 		return nil

@@ -118,7 +118,7 @@ func TestAnUnpreparedInsertLeavesTheHandlerOnlyItsLimits(t *testing.T) {
 	require.Equal(t, "0 0 off on auto ", testkit.Scan[string](t, db, show))
 }
 
-func TestAnUnpreparedInsertHasTheRightsOfItsRole(t *testing.T) {
+func TestAnUnpreparedInsertHasThePrivilegesOfItsRole(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "revoke all on all functions in schema millrace from public")

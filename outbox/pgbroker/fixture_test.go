@@ -21,7 +21,7 @@ import (
 
 const often = 20 * time.Millisecond
 
-// system is an outbox with the topic orders. Its relays and subscribers have only their own rights, and share no Broker.
+// system is an outbox with the topic orders. Its relays and subscribers have only their own privileges, and share no Broker.
 type system struct {
 	*testing.T
 	db                    *sql.DB

@@ -72,7 +72,7 @@ func Infrastructure(doing string, err error) error {
 	case postgres.UndefinedTable, postgres.UndefinedSchema, postgres.UndefinedFunction, postgres.UndefinedColumn:
 		return fmt.Errorf("inbox: %s: %w: the tables are missing or too old, run the migrations first: %w", doing, ErrInfrastructure, err)
 	case postgres.InsufficientPrivilege:
-		return fmt.Errorf(`inbox: %s: %w: the role lacks a right, which "millrace doctor --for consumer" names: %w`, doing, ErrInfrastructure, err)
+		return fmt.Errorf(`inbox: %s: %w: the role lacks a privilege, which "millrace doctor --for consumer" names: %w`, doing, ErrInfrastructure, err)
 	}
 	return fmt.Errorf("inbox: %s: %w: %w", doing, ErrInfrastructure, err)
 }

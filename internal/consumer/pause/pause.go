@@ -145,5 +145,5 @@ func (w *Watch) ask(ctx context.Context, db *sql.DB, outdated *reading) bool {
 	return true
 }
 
-// refused reports whether the table or the right to read it is missing. inbox.Subscriber logs that.
+// refused reports whether the table or the privilege to read it is missing. inbox.Subscriber logs that.
 func refused(err error) bool { return postgres.Class(err) == "42" }

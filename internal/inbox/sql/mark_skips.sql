@@ -1,5 +1,5 @@
 -- Does what mark_batch.sql does, and inserts a presumed skip as a skip, unless a live process has a route for its type or it has
--- the record of a call. It is a statement of its own, because it needs further rights and takes longer to plan.
+-- the record of a call. It is a statement of its own, because it needs further privileges and takes longer to plan.
 -- $1 to $13: as in mark_batch.sql. $14: the types of the presumed skips, empty for other events.
 -- Row: that of mark_batch.sql, and the ids that were inserted as skips.
 -- Indexes: inbox_pkey, inbox_key_pkey, inbox_process_pkey, external_effect_pkey.

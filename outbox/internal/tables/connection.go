@@ -17,7 +17,7 @@ const (
 	directPause = 10 * time.Second
 
 	// writePause is how long the direct connection leaves writes to the pool after one has failed. The same holds for waits for the
-	// standby. The connection's role may lack the rights, and the server logs each try.
+	// standby. The connection's role may lack the privileges, and the server logs each try.
 	writePause = 10 * time.Minute
 )
 

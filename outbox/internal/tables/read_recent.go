@@ -81,7 +81,7 @@ func (r Reader) PlanRecent(p engine.ReadPlan) func(ctx context.Context) (engine.
 }
 
 // askRecent sends the plain statement wherever it is prepared, because that is cheaper than the function. It also does so if the database
-// lacks the function, or the role the right to call it.
+// lacks the function, or the role the privilege to call it.
 func (r Reader) askRecent(ctx context.Context, args func(eventBytes int64) []any, eventBytes int64) (answer, error) {
 	if a, ok := r.askDirect(ctx, r.recent, args(eventBytes), 0); ok {
 		return a, nil

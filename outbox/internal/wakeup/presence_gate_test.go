@@ -227,7 +227,7 @@ func TestAProcessThatCannotHoldTheLockListensAndEnlistsNothing(t *testing.T) {
 	t.Parallel()
 	for name, address := range map[string]func(t *testing.T, db *sql.DB, dsn string) string{
 		"behind a pooler": func(t *testing.T, _ *sql.DB, dsn string) string { return testkit.PgBouncer(t, dsn) },
-		"without the right": func(t *testing.T, db *sql.DB, dsn string) string {
+		"without the privilege": func(t *testing.T, db *sql.DB, dsn string) string {
 			testkit.Exec(t, db, "revoke execute on function pg_advisory_lock_shared(bigint) from public")
 			return testkit.As(t, dsn, migrations.Relay)
 		},
@@ -266,7 +266,7 @@ func TestARoleEnlistsOnlyTheWorkThatItCanDo(t *testing.T) {
 	}
 }
 
-// The owner's default privileges can give a role every right on a table that a migration adds.
+// The owner's default privileges can give a role every privilege on a table that a migration adds.
 func TestAConsumerWithEveryRightOnTheTableCannotChangeARelaysRow(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)

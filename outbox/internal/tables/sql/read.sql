@@ -17,7 +17,7 @@
 --
 -- If a limit cuts late events, the caller must ignore the new ones and use read_late.sql. If $9 cuts, the late events found are
 -- not the lowest. Then none is returned, and the number of late rows is $8.
--- The JSON also has the last id of a timer, which spares an idle relay a second poll. It is null for a role without that right.
+-- The JSON also has the last id of a timer, which spares an idle relay a second poll. It is null for a role without that privilege.
 -- If any lane has a bound, the JSON says for each lane where the gap after $6 ends: before the shard's next event.
 -- Indexes: outbox_xid_position_idx for late events, outbox_shard_position_key for new ones, outbox_receipt_batch_pkey.
 --

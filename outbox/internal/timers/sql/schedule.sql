@@ -1,4 +1,4 @@
--- Sets a timer, or replaces the one that has its key. It repeats the parameters, because reading "excluded" needs the right to
+-- Sets a timer, or replaces the one that has its key. It repeats the parameters, because reading "excluded" needs the privilege to
 -- read payloads.
 -- $1 topic, $2 event_type, $3 key, $4 due_at, $5 to $13 the event's columns. No rows. Index: outbox_timer_pkey.
 insert into {{schema}}.outbox_timer (topic, event_type, key, due_at,

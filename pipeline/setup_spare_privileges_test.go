@@ -22,8 +22,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// leastRights takes every right from ROLE that readiness does not ask of a relay and a plain consumer.
-const leastRights = `set local search_path = millrace;
+// leastPrivileges takes every privilege from ROLE that readiness does not ask of a relay and a plain consumer.
+const leastPrivileges = `set local search_path = millrace;
 revoke all on all functions in schema millrace from public, ROLE;
 grant execute on function anchor, broker, clock, emptied, first_blocked, first_due, mark_event to ROLE;
 revoke all on audit, external_effect, external_unknown, inbox_call, inbox_rate, inbox_route, inbox_suspect, inbox_stuck, outbox_timer, outbox_series,
@@ -37,7 +37,7 @@ func TestAServiceWhoseEventsFlowIsReady(t *testing.T) {
 			t.Parallel()
 			owner, dsn := testkit.MigratedDatabase(t)
 			db := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
-			config, topic, grants := broker, "orders", leastRights
+			config, topic, grants := broker, "orders", leastPrivileges
 			if config.Broker == pipeline.Postgres {
 				grants += "grant execute on function append_log, read_log, start_cursor, require_broker, require_anchor, log_end to ROLE"
 			} else {
@@ -112,7 +112,7 @@ func TestMiddlewareNeedsTheRightToCountAParkedEventsDay(t *testing.T) {
 	}
 }
 
-func TestParkForNeedsRightsOnTheRetryClock(t *testing.T) {
+func TestParkForNeedsPrivilegesOnTheRetryClock(t *testing.T) {
 	t.Parallel()
 	owner, dsn := testkit.MigratedDatabase(t)
 	db := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))
