@@ -34,8 +34,8 @@ const (
 // longPatience is the wait for a step that can follow a takeover or a rebalance.
 const longPatience = 4 * patience
 
-// cutAfter is a careless service's CloseTimeout and HandOverTimeout.
-const cutAfter = 500 * time.Millisecond
+// forceCancelAfter is a careless service's CloseTimeout and HandOverTimeout.
+const forceCancelAfter = 500 * time.Millisecond
 
 var (
 	errInterrupted  = errors.New("the call was interrupted")
@@ -82,10 +82,10 @@ type carelessService struct {
 func newCarelessService(t *testing.T, broker pipeline.Broker, consumers ...*careless) *carelessService {
 	s := &carelessService{t: t, consumers: consumers, poisoned: "poisoned", interruption: context.Context.Done}
 	s.db, s.dsn = testkit.MigratedDatabase(t)
-	s.config = pipeline.Config{Broker: broker, CloseTimeout: cutAfter, HandlerTimeout: time.Hour, NoDeadLetterRecords: true, ReplayInterval: 20 * time.Millisecond}
+	s.config = pipeline.Config{Broker: broker, CloseTimeout: forceCancelAfter, HandlerTimeout: time.Hour, NoDeadLetterRecords: true, ReplayInterval: 20 * time.Millisecond}
 	s.placed = handlers.Event[int]{Topic: "orders", Type: "placed"}
 	if broker != pipeline.Postgres {
-		s.config.Brokers, s.config.Subscriber.HandOverTimeout = testkit.Kafka(t), cutAfter
+		s.config.Brokers, s.config.Subscriber.HandOverTimeout = testkit.Kafka(t), forceCancelAfter
 		s.placed.Topic, s.poisoned = testkit.Topic(t, 1), testkit.Topic(t, 1)
 	}
 	for _, c := range consumers {
@@ -146,7 +146,7 @@ func (s *carelessService) start() (stop func()) {
 	go func() { ended <- p.Serve(ctx, router.Run) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		t.Logf("Serve has returned: %v", <-ended) // it may report the handlers that it has cut
+		t.Logf("Serve has returned: %v", <-ended) // it may report the handlers that it has cancelled
 	})
 	t.Cleanup(stop)
 	testkit.Await(t, router.Running(), patience, "the router does not start")

@@ -34,7 +34,7 @@ func TestARestartOfTheDatabaseLetsAHandlerWithoutATransactionFinish(t *testing.T
 	require.False(testkit.Promise(t), c.hasEffect(slowEvent), "only a second run has an effect")
 }
 
-func TestAHandlerIsCutIfItsCursorIsLostAfterARestart(t *testing.T) {
+func TestAHandlerIsCancelledIfItsCursorIsLostAfterARestart(t *testing.T) {
 	t.Parallel()
 	s := newCarelessService(t, pipeline.Postgres, &careless{way: "first"})
 	s.config.CloseTimeout = time.Hour

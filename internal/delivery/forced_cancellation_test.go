@@ -17,12 +17,12 @@ import (
 	"github.com/millrace-go/millrace/middleware"
 )
 
-func TestWithoutATransactionAnAckAfterACutDoesNotCount(t *testing.T) {
+func TestWithoutATransactionAnAckAfterAForcedCancellationDoesNotCount(t *testing.T) {
 	t.Parallel()
 	w := newWithoutTx(t)
-	ctx, cut := context.WithCancel(t.Context())
+	ctx, forceCancel := context.WithCancel(t.Context())
 	require.Equal(testkit.Promise(t), nack, w.deliver(record(ctx, "e1", "{}"), func(sent *message.Message) {
-		cut()
+		forceCancel()
 		sent.Ack()
 	}))
 	require.Empty(testkit.Promise(t), w.rows())
@@ -56,19 +56,19 @@ func TestWithoutATransactionAnEventThatIsAlwaysAckedTooLateIsGivenUp(t *testing.
 	require.Len(t, w.runs, 4)
 }
 
-func TestOnlyAnAnnouncedStopMayCutAnEventAgainAndAgain(t *testing.T) {
+func TestOnlyAnAnnouncedStopMayCancelAnEventAgainAndAgain(t *testing.T) {
 	t.Parallel()
 	for isAnnounced, want := range map[bool]string{true: "", false: "e1 dead"} {
 		s, stopping := newScene(t), make(chan struct{})
-		var cut func()
+		var forceCancel func()
 		s.wrap = func(message.HandlerFunc) message.HandlerFunc {
-			return func(*message.Message) ([]*message.Message, error) { cut(); return nil, nil }
+			return func(*message.Message) ([]*message.Message, error) { forceCancel(); return nil, nil }
 		}
 		consumer := s.start(placed)
 		for range 4 {
 			require.Empty(testkit.Promise(t), s.rows())
 			ctx, cancel := context.WithCancel(stopsignal.With(t.Context(), stopping))
-			cut = func() {
+			forceCancel = func() {
 				if cancel(); isAnnounced {
 					close(stopping)
 					stopping = make(chan struct{})
@@ -139,38 +139,38 @@ func poisonCopy(msg *message.Message) (written bool) {
 	return !publishing.NotePoisoned(msg)
 }
 
-func TestAChainOfYourOwnLeavesNoPoisonCopyOfACutEvent(t *testing.T) {
+func TestAChainOfYourOwnLeavesNoPoisonCopyAfterAForcedCancellation(t *testing.T) {
 	t.Parallel()
-	ctx, cut := context.WithCancel(t.Context())
+	ctx, forceCancel := context.WithCancel(t.Context())
 	f := newInFlight(ctx, t)
 	require.True(testkit.Promise(t), poisonCopy(f.received))
-	cut()
+	forceCancel()
 	require.False(testkit.Promise(t), poisonCopy(f.received))
 	f.received.Ack()
 	require.Equal(testkit.Promise(t), nack, testkit.Receive(t, f.answered))
 }
 
-func TestASuccessAfterACutIsRolledBack(t *testing.T) {
+func TestASuccessAfterAForcedCancellationIsRolledBack(t *testing.T) {
 	t.Parallel()
-	ctx, cut := context.WithCancel(t.Context())
+	ctx, forceCancel := context.WithCancel(t.Context())
 	f := newInFlight(ctx, t)
-	require.ErrorIs(t, f.underDedup(func() error { cut(); return nil }), context.Canceled)
+	require.ErrorIs(t, f.underDedup(func() error { forceCancel(); return nil }), context.Canceled)
 	f.received.Ack()
 	require.Equal(testkit.Promise(t), nack, testkit.Receive(t, f.answered))
 	require.Empty(testkit.Promise(t), f.rows())
 }
 
-func TestAnAckByHandCommitsAlthoughACutFollows(t *testing.T) {
+func TestAnAckByHandCommitsAlthoughAForcedCancellationFollows(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
-	partition, cut := context.WithCancel(t.Context())
+	partition, forceCancel := context.WithCancel(t.Context())
 	ctx, end := context.WithCancel(partition)
 	defer end()
 	dedup := middleware.Dedup{DB: s.db, Consumer: consumerName, Logger: watermill.NopLogger{}}
 	_, err := dedup.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		msg.Ack()
 		end() // as every subscriber does after an ack
-		cut()
+		forceCancel()
 		<-msg.Context().Done()
 		return nil, nil
 	})(record(ctx, "e1", "{}"))

@@ -8,8 +8,8 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
-// cutOffTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
-const cutOffTimeout = time.Second
+// forceCancelTimeout is how long a cancelled handler has to return. After that, its event waits for the claim to expire.
+const forceCancelTimeout = time.Second
 
 // lifetime is how a subscription ends. A shutdown stops its three kinds of work one after another:
 //
@@ -21,22 +21,22 @@ const cutOffTimeout = time.Second
 type lifetime struct {
 	closeTimeout time.Duration
 
-	running    context.Context // ends when the shutdown begins
-	handling   context.Context // the parent of each message's context
-	cutOff     func()          // cancels handling
-	statements context.Context // for claims and their ends, because a cancelled claim could leave events that no process knows of
+	running     context.Context // ends when the shutdown begins
+	handling    context.Context // the parent of each message's context
+	forceCancel func()          // cancels handling
+	statements  context.Context // for claims and their ends, because a cancelled claim could leave events that no process knows of
 }
 
 // newLifetime returns the lifetime of a subscription whose shutdown begins when ctx ends. Call end after the shutdown.
 func newLifetime(ctx context.Context, closeTimeout time.Duration) (_ lifetime, end func()) {
 	// A router cancels ctx as soon as it starts to close, but running handlers must still be able to finish. They can see that a
 	// shutdown has begun.
-	handling, cutOff := context.WithCancel(stopsignal.With(context.WithoutCancel(ctx), ctx.Done()))
+	handling, forceCancel := context.WithCancel(stopsignal.With(context.WithoutCancel(ctx), ctx.Done()))
 	statements, endStatements := postgres.Outlast(ctx, closeTimeout+postgres.LastWords)
-	l := lifetime{closeTimeout: closeTimeout, running: ctx, handling: handling, cutOff: cutOff, statements: statements}
+	l := lifetime{closeTimeout: closeTimeout, running: ctx, handling: handling, forceCancel: forceCancel, statements: statements}
 	return l, func() {
 		endStatements()
-		cutOff()
+		forceCancel()
 	}
 }
 
@@ -49,7 +49,7 @@ func (l *lifetime) forStatement() (context.Context, context.CancelFunc) {
 }
 
 // awaitHandler waits until one of two channels is closed, which shows that a handler has finished. The second may be nil. During a
-// shutdown, awaitHandler cuts the handlers off after CloseTimeout. It returns false if this one does not finish soon after that.
+// shutdown, awaitHandler cancels the handlers after CloseTimeout. It returns false if this one does not finish soon after that.
 func (l *lifetime) awaitHandler(finished, alsoFinished <-chan struct{}) bool {
 	finishesBefore := func(stop <-chan struct{}, timeout <-chan time.Time) bool {
 		select {
@@ -65,6 +65,6 @@ func (l *lifetime) awaitHandler(finished, alsoFinished <-chan struct{}) bool {
 	if finishesBefore(l.running.Done(), nil) || finishesBefore(nil, time.After(l.closeTimeout)) {
 		return true
 	}
-	l.cutOff()
-	return finishesBefore(nil, time.After(cutOffTimeout))
+	l.forceCancel()
+	return finishesBefore(nil, time.After(forceCancelTimeout))
 }

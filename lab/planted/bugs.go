@@ -272,7 +272,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a call ends with its partition", what: "a rebalance cancels a call, and the next process makes it again",
-		edits:     []edit{{"internal/delivery/call.go", "untilCutOff(d.ctx, c.config.Calls.CutOff)", "context.WithCancel(d.ctx)"}},
+		edits:     []edit{{"internal/delivery/call.go", "untilForceCancel(d.ctx, c.config.Calls.ForceCancel)", "context.WithCancel(d.ctx)"}},
 		scenarios: []scenario{in("./integration/calls", "TestCallOutlastsItsPartition")},
 	},
 	{
