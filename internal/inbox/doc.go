@@ -28,7 +28,7 @@
 //	wake       To wake a parked event is to end its pause early, because an event with the same error has succeeded.
 //	claim      A Subscriber's right to deliver a parked event, for a limited time. To renew a claim is to extend that time.
 //	worker     A goroutine of a Subscriber that delivers one event at a time.
-//	turn       The events of one key that a Subscriber's worker delivers in a row.
+//	key's run  The events of one key that a Subscriber's worker delivers in a row.
 //	sweep      A Subscriber's periodic search for keys that are blocked although they have no parked event.
 //	member     One event of a transaction that several events share.
 //	fall back  To leave a Batch, and run again in a transaction of Store.Once.

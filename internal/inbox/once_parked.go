@@ -55,11 +55,11 @@ type takenRow struct {
 func (r *storedRow) prepare(t *effectTx, e *Event, o *postgres.Opening, budget time.Duration, deadHash []byte) {
 	limits := t.limits
 	var followerClaim time.Duration // for how long to claim the follower; with 0, it only becomes due
-	// A worker delivers several events of a key in a row, which is called its turn. take.sql leaves out a follower that was blocked
-	// after the turn began, because a replay may have put another event in front of it. The time is null for a turn's first event.
-	var turnBegan sql.NullTime
+	// A worker delivers several events of a key in a row, which is called the key's run. take.sql leaves out a follower that was blocked
+	// after the run began, because a replay may have put another event in front of it. The time is null for a run's first event.
+	var keyRunBegan sql.NullTime
 	if r.worker != nil { // a Subscriber's worker has delivered this event
-		followerClaim, turnBegan = r.worker.followerClaim, r.worker.turnBegan
+		followerClaim, keyRunBegan = r.worker.followerClaim, r.worker.keyRunBegan
 	}
 	if followerClaim > 0 {
 		followerClaim += budget // the follower's claim is already running while this event's effect runs
@@ -69,9 +69,9 @@ func (r *storedRow) prepare(t *effectTx, e *Event, o *postgres.Opening, budget t
 	o.Args = []any{
 		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout), // $1, $2: the limits of this statement
 		e.Consumer, e.ID, e.attempts(), e.Claim, // $3 to $6: the event
-		limits.effectLockMS(budget),             // $7: the lock limit of the effect
-		postgres.Nullable(deadHash),             // $8
-		followerClaim.Milliseconds(), turnBegan, // $9, $10: the follower
+		limits.effectLockMS(budget),               // $7: the lock limit of the effect
+		postgres.Nullable(deadHash),               // $8
+		followerClaim.Milliseconds(), keyRunBegan, // $9, $10: the follower
 	}
 	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
 	ownColumns := []any{&row.key.topic, &row.key.hash, &row.role, &row.fixedSnapshot, ignoredSettings, &row.released}

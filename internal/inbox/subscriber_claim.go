@@ -7,7 +7,7 @@ package inbox
 // before which the subscription knows of no event. Each claim raises the floor.
 //
 // A transaction can still commit an event that is due before the floor. So the floor is lowered again when one of the
-// subscription's own turns or slices ends, and when a poll finds an earlier event.
+// subscription's own key runs or slices ends, and when a poll finds an earlier event.
 
 import (
 	"context"

@@ -41,9 +41,9 @@ type claimEnder struct {
 	delays  delays // the pauses of nacked events
 }
 
-// afterTurn ends the claims that a worker has left with its last answer. A nacked event is due again after a pause. During a
+// afterKeyRun ends the claims that a worker has left with its last answer. A nacked event is due again after a pause. During a
 // shutdown it gets no pause, so another replica can take it at once.
-func (s *claimEnder) afterTurn(a answer) {
+func (s *claimEnder) afterKeyRun(a answer) {
 	if f := a.follower; f != nil { // the key's next event was claimed for this worker, but not emitted
 		s.end(claimEnd{id: f.EventID, number: f.Claim, logged: logkeys.Consumed(s.config.Consumer, s.topic, f.EventID, nil)})
 	}

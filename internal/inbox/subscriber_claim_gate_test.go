@@ -45,14 +45,14 @@ func TestUnderAnOldSnapshotAnEventSkipsTheFinishedOnes(t *testing.T) {
 			for range events {
 				finish(t, store, messages)
 			}
-			turns := 1 + int(time.Since(began).Seconds())
+			keyRuns := 1 + int(time.Since(began).Seconds())
 			require.NoError(t, subscriber.Close())
 			require.NoError(t, own.Close()) // a session reports its counts when it ends
 			require.Eventually(t, func() bool {
 				return testkit.Scan[int](t, db, "select count(*) from pg_stat_activity where datname = current_database() and application_name = 'consumer'") == 0
 			}, patience, tick)
 			read := testkit.Scan[int](t, db, "select sum(idx_tup_read) from pg_stat_user_indexes where indexrelname in ('inbox_due_idx', 'inbox_key_idx')")
-			require.Less(t, read, (10+turns)*(finished+events), "only a start, and the first event of a turn, may read them")
+			require.Less(t, read, (10+keyRuns)*(finished+events), "only a start, and the first event of a key's run, may read them")
 		})
 	}
 }

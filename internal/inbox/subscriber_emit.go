@@ -16,9 +16,9 @@ type answer struct {
 	acked, nacked bool
 	wait          time.Duration // after a nack, the event waits at least this long
 
-	// The worker sets these fields only in its last answer. A turn is the events of one key that it has delivered in a row.
+	// The worker sets these fields only in its last answer. A key's run is the events of one key that it has delivered in a row.
 	follower *claimedRow // the key's next event, if it was claimed but will not be emitted
-	since    time.Time   // when the turn began, by the database's clock; no event that the turn has made due is due earlier
+	since    time.Time   // when the run began, by the database's clock; no event that the run has made due is due earlier
 }
 
 // emitter passes the events of one subscription to the router. It is safe for concurrent use.

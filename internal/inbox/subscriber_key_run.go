@@ -2,7 +2,7 @@ package inbox
 
 // When a key has a long backlog, a separate claim for each of its events would be slow. So the transaction of a parked event also
 // claims the key's next event, its follower (once_parked.go), and the same worker continues with it. A follower then needs no more
-// round trips than an event from the topic. The events that a worker delivers in this way are one turn.
+// round trips than an event from the topic. The events that a worker delivers in this way are a key's run.
 
 import (
 	"database/sql"
@@ -11,28 +11,28 @@ import (
 )
 
 const (
-	// turnTime is the longest time of a turn. Within a turn, take.sql searches for the follower only behind the previous event, to
+	// keyRunTime is the longest time of a key's run. Within a run, take.sql searches for the follower only behind the previous event, to
 	// skip the dead index entries of finished events. That search misses an event that an operator replays into an earlier place. Such
-	// an event waits for the next turn, together with all events that arrive after it, and turnTime keeps that wait short.
-	turnTime = time.Second
-	// turnEvents is the most events of a turn while other due events wait for a worker. Otherwise a key with a long backlog would
+	// an event waits for the next run, together with all events that arrive after it, and keyRunTime keeps that wait short.
+	keyRunTime = time.Second
+	// keyRunEvents is the most events of a key's run while other due events wait for a worker. Otherwise a key with a long backlog would
 	// delay them.
-	turnEvents = 16
+	keyRunEvents = 16
 )
 
-// turns runs the turns of one subscription, each on a goroutine of its own.
-type turns struct {
+// keyRuns starts the key runs of one subscription, each on a goroutine of its own.
+type keyRuns struct {
 	*setup
 	emitter     emitter
 	working     *working // the subscription's claims leave these events out
 	takesSlices bool     // the consumer's handler takes several events in one call
 
-	answers chan answer // each turn sends its last answer to the subscription's loop
+	answers chan answer // each run sends its last answer to the subscription's loop
 	crowded atomic.Bool // the loop sets it while more events may be due than there are workers
 }
 
-// start starts the turn that begins with an event. claimedAt is when it was claimed, by the database's clock.
-func (s *turns) start(first claimed, claimedAt time.Time) {
+// start starts the key's run that begins with an event. claimedAt is when it was claimed, by the database's clock.
+func (s *keyRuns) start(first claimed, claimedAt time.Time) {
 	s.working.add(first.id)
 	go func() {
 		a := s.run(first, claimedAt)
@@ -42,13 +42,13 @@ func (s *turns) start(first claimed, claimedAt time.Time) {
 }
 
 // run emits an event and then its followers, and returns the answer to the last message.
-func (s *turns) run(e claimed, claimedAt time.Time) answer {
+func (s *keyRuns) run(e claimed, claimedAt time.Time) answer {
 	began := time.Now()
 	for n := 1; ; n++ {
 		if s.mayClaimFollower(n, began) {
 			e.mark.followerClaim = s.config.ClaimTime
 		}
-		e.mark.turnBegan = sql.NullTime{Time: claimedAt, Valid: n > 1}
+		e.mark.keyRunBegan = sql.NullTime{Time: claimedAt, Valid: n > 1}
 		a := s.emitter.emit(e)
 		follower, committed := e.mark.end()
 		if follower == nil {
@@ -66,13 +66,13 @@ func (s *turns) run(e claimed, claimedAt time.Time) answer {
 	}
 }
 
-// mayClaimFollower reports whether a turn that began at the given time may continue after its nth event.
-func (s *turns) mayClaimFollower(n int, began time.Time) bool {
+// mayClaimFollower reports whether a key's run that began at the given time may continue after its nth event.
+func (s *keyRuns) mayClaimFollower(n int, began time.Time) bool {
 	if s.takesSlices { // the followers should come in a slice, which takes only events that were never claimed
 		return false
 	}
-	hasTime := time.Since(began) < turnTime
+	hasTime := time.Since(began) < keyRunTime
 	othersWait := s.crowded.Load()
-	delaysOthers := n >= turnEvents && othersWait
+	delaysOthers := n >= keyRunEvents && othersWait
 	return hasTime && !delaysOthers
 }

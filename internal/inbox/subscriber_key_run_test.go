@@ -176,7 +176,7 @@ func TestALockedFollowerIsNotOvertaken(t *testing.T) {
 	require.Equal(testkit.Promise(t), []string{"a-2", "a-3"}, []string{finish(t, store, messages), finish(t, store, messages)})
 }
 
-func TestAnEventThatIsReplayedDuringATurnIsNotLeftBehind(t *testing.T) {
+func TestAnEventThatIsReplayedDuringAKeysRunIsNotLeftBehind(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
 	waiting(t, store, 3)
@@ -213,7 +213,7 @@ func TestAPollFindsAnEventThatIsDueBeforeTheLastClaim(t *testing.T) {
 	require.Equal(t, "b-1", finish(t, store, messages))
 }
 
-func TestANewEventWaitsForAnEventThatIsReplayedDuringATurn(t *testing.T) {
+func TestANewEventWaitsForAnEventThatIsReplayedDuringAKeysRun(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
 	waiting(t, store, 3)

@@ -19,7 +19,7 @@ type replayMark struct {
 
 	// The worker sets these fields for the transaction.
 	followerClaim time.Duration // for how long to claim the follower; with 0, the transaction only makes it due
-	turnBegan     sql.NullTime  // when the turn's first event was claimed, by the database's clock; null for that event
+	keyRunBegan   sql.NullTime  // when the first event of the key's run was claimed, by the database's clock; null for that event
 
 	// Through these fields, the transaction hands the follower to the worker.
 	mu        sync.Mutex

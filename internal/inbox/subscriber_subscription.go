@@ -16,13 +16,13 @@ import (
 // ends the claim of a nacked event, and claims again.
 
 // parkedSubscription emits the parked events of one consumer that came from one topic. It decides when its parts act. Each part has
-// its own file and its own state. Only turns and slicer start goroutines that handle events.
+// its own file and its own state. Only keyRuns and slicer start goroutines that handle events.
 type parkedSubscription struct {
 	*setup
 
 	claimer claimer      // claims due events
 	workers workers      // counts how many of them may be handled at once
-	turns   turns        // emits them
+	keyRuns keyRuns      // emits them
 	slicer  slicer       // delivers events in slices instead
 	ender   claimEnder   // ends the claims of events that are still parked
 	standIn standIn      // knows whether the events are reserved for another process
@@ -50,7 +50,7 @@ func newParkedSubscription(set *setup, consumer transport.Consumer, shared *shar
 	s.slicer = slicer{
 		setup: set, taker: consumer.Taker, claimer: &s.claimer, ender: &s.ender, ends: make(chan sliceEnd), keyDepth: transport.MaxSliceEvents,
 	}
-	s.turns = turns{
+	s.keyRuns = keyRuns{
 		setup: set, working: &s.claimer.working, takesSlices: s.slicer.isUsed(), answers: make(chan answer),
 		emitter: emitter{
 			setup: set, messages: make(chan *message.Message),
@@ -61,7 +61,7 @@ func newParkedSubscription(set *setup, consumer transport.Consumer, shared *shar
 }
 
 // messages returns the channel that Subscribe returns.
-func (s *parkedSubscription) messages() chan *message.Message { return s.turns.emitter.messages }
+func (s *parkedSubscription) messages() chan *message.Message { return s.keyRuns.emitter.messages }
 
 // run emits due events until ctx ends, and then waits for the workers.
 func (s *parkedSubscription) run(ctx context.Context) {
@@ -111,8 +111,8 @@ func (s *parkedSubscription) run(ctx context.Context) {
 		case <-s.permit.Opened(): // this process may now take the topic's parked events, however long they have been due
 			s.floor = noFloor
 			shouldClaim = true
-		case a := <-s.turns.answers:
-			acked := s.endReadyTurns(a)
+		case a := <-s.keyRuns.answers:
+			acked := s.endReadyKeyRuns(a)
 			// After a nack, the free worker normally waits for the next poll. Under the topic's permit it is the only worker, so all
 			// other events would wait too.
 			shouldClaim = acked || s.permit.State().Applies
@@ -123,7 +123,7 @@ func (s *parkedSubscription) run(ctx context.Context) {
 	}
 }
 
-// fill claims a due event for each free worker, and starts the workers' turns. If the consumer takes slices, fill starts those
+// fill claims a due event for each free worker, and starts the workers' key runs. If the consumer takes slices, fill starts those
 // first, and then claims only the events that must come alone.
 func (s *parkedSubscription) fill(ctx context.Context) {
 	if !s.standIn.mayClaim(ctx) { // the events are reserved for another process, which reads the topic
@@ -136,7 +136,7 @@ func (s *parkedSubscription) fill(ctx context.Context) {
 	defer s.workers.giveBack() // those that get no event
 	free := s.workers.free()
 	if free == 0 {
-		s.turns.crowded.Store(true)
+		s.keyRuns.crowded.Store(true)
 		if takesSlices { // otherwise this call has run no query, and cannot tell whether an outage has begun or ended
 			s.health.note(sliceErr)
 		}
@@ -145,7 +145,7 @@ func (s *parkedSubscription) fill(ctx context.Context) {
 
 	due, err := s.claimer.claim(free, s.floor, takesSlices)
 	s.health.note(errors.Join(sliceErr, err))
-	s.turns.crowded.Store(due.more)
+	s.keyRuns.crowded.Store(due.more)
 	s.floor = due.floor
 	// Both kinds of claim share the floor. claim.sql does not see the events that are left for slices, and may have passed them.
 	if takesSlices {
@@ -153,7 +153,7 @@ func (s *parkedSubscription) fill(ctx context.Context) {
 	}
 	for _, first := range due.events {
 		s.workers.start()
-		s.turns.start(first, due.at)
+		s.keyRuns.start(first, due.at)
 	}
 	caughtUp := s.workers.busy == 0
 	if caughtUp {
@@ -179,30 +179,30 @@ func (s *parkedSubscription) poll(ctx context.Context, shared *poller, own sourc
 	}
 	// Orphans are the claims of a process that sends no heartbeat. Ending them makes their events due.
 	endedOrphans := s.orphans.shouldSearch(h.silence.Time, s.health.interval) && s.orphans.endOrphans(ctx)
-	return endedOrphans || anyDue || s.turns.crowded.Load()
+	return endedOrphans || anyDue || s.keyRuns.crowded.Load()
 }
 
-// endReadyTurns ends the turn that has sent the answer a. It also ends every other turn whose answer is ready, so that one claim
+// endReadyKeyRuns ends the key's run that has sent the answer a. It also ends every other run whose answer is ready, so that one claim
 // can serve all their workers. It reports whether one of the answers was an ack. A claim is then worthwhile, because the key's next
 // event may have become due.
-func (s *parkedSubscription) endReadyTurns(a answer) (acked bool) {
+func (s *parkedSubscription) endReadyKeyRuns(a answer) (acked bool) {
 	for {
-		s.endTurn(a)
+		s.endKeyRun(a)
 		acked = acked || a.acked
 		select {
-		case a = <-s.turns.answers:
+		case a = <-s.keyRuns.answers:
 		default:
 			return acked
 		}
 	}
 }
 
-// endTurn frees a worker after its last answer.
-func (s *parkedSubscription) endTurn(a answer) {
+// endKeyRun frees a worker after its last answer.
+func (s *parkedSubscription) endKeyRun(a answer) {
 	s.claimer.working.remove(a.id)
 	s.workers.end()
-	s.lowerFloor(a.since) // the next claim must see the events that this turn has made due
-	s.ender.afterTurn(a)
+	s.lowerFloor(a.since) // the next claim must see the events that this run has made due
+	s.ender.afterKeyRun(a)
 }
 
 func (s *parkedSubscription) endSlice(end sliceEnd) {
@@ -213,7 +213,7 @@ func (s *parkedSubscription) endSlice(end sliceEnd) {
 // drain waits for all workers and slices, and ends the claims that are left.
 func (s *parkedSubscription) drain() {
 	for s.workers.busy > 0 {
-		s.endTurn(<-s.turns.answers)
+		s.endKeyRun(<-s.keyRuns.answers)
 	}
 	for s.slicer.open > 0 {
 		s.endSlice(<-s.slicer.ends)

@@ -4,7 +4,7 @@
 -- the key. If the follower is locked, or none is visible, release.sql decides after the handler.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 further attempts, $6 claim,
 -- $7 milliseconds that the effect may wait for a lock, $8 SHA-256 of a returned dead letter's payload, null for a parked event,
--- $9 milliseconds of the follower's claim, 0 = none, $10 the start of the turn, null for its first event. A later event looks only
+-- $9 milliseconds of the follower's claim, 0 = none, $10 the start of the key's run, null for its first event. A later event looks only
 -- behind its own place, and leaves a younger follower to release.sql: a replay may have put an event in front of that follower.
 -- Rows: topic and key hash of the event, the session's role, whether the transaction keeps its first snapshot, a column for the settings,
 -- whether a follower was released, and a claimed follower as in claim.sql, else with an empty event_id. None if the event is
