@@ -152,7 +152,7 @@ func TestDeadLettersAlwaysHaveATopicKafkaAccepts(t *testing.T) {
 	require.Equal(t, "orders.dlq", published.topics[0])
 }
 
-func TestARecordIDThatIsTakenDoesNotHoldUpTheDeath(t *testing.T) {
+func TestARecordIDThatIsTakenDoesNotHoldUpTheDeadLetter(t *testing.T) {
 	t.Parallel()
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestARecordIDThatIsTakenDoesNotHoldUpTheDeath(t *testing.T) {
 
 			require.Len(t, r.dead(), 2)
 			published := r.published()
-			require.Len(t, published, 3, "every death has a record")
+			require.Len(t, published, 3, "every dead letter has a record")
 			require.Equal(t, "dlq:a:b:c:1", published[0].id)
 			require.Regexp(t, `^dlq:a:b:[0-9a-f-]{36}:1$`, published[1].id)
 			require.Regexp(t, `^dlq:a:[0-9a-f-]{36}:1$`, published[2].id)

@@ -37,9 +37,9 @@ func (d *Delivery) withRolledBack(fields watermill.LogFields) watermill.LogField
 }
 
 // forRow adds that number to the failure that the inbox stores.
-func (d *Delivery) forRow(death inbox.Death) inbox.Death {
-	if death.Stack == roster.NoHandler { // statements compare the column with this mark
-		return death
+func (d *Delivery) forRow(failure inbox.Death) inbox.Death {
+	if failure.Stack == roster.NoHandler { // statements compare the column with this mark
+		return failure
 	}
-	return death.WithRolledBack(d.rolledBack())
+	return failure.WithRolledBack(d.rolledBack())
 }

@@ -291,7 +291,7 @@ func TestTheTimeLimitsOfABatchAreThoseOfOneEvent(t *testing.T) {
 func TestAReplayedEventIsNotSharedWithOthers(t *testing.T) {
 	t.Parallel()
 	r := newBatchRig(t, "pgx", inbox.BatchConfig{Size: 60})
-	bury(t, r.store, paid("e-1"))
+	giveUp(t, r.store, paid("e-1"))
 	testkit.Exec(t, r.db, "update millrace.inbox set state = 'parked', due_at = now()")
 	e := paid("e-1")
 	e.Replayed = true

@@ -16,8 +16,8 @@
 //	slot       The permission to use one of the pool's connections for effects.
 //	take       To write an event's row as done, in the transaction of its effect. A new event's row is inserted, and a
 //	           parked event's row is updated. An event that cannot be taken is a duplicate, or its key is blocked.
-//	settle     To end a delivery without an effect, in a short transaction: for example, to park or to bury the event.
-//	bury       To store an event as a dead letter. Each time counts as one death.
+//	settle     To end a delivery without an effect, in a short transaction: for example, to park or to give up the event.
+//	give up    To store an event as a dead letter, as Store.Bury does. The column deaths counts each time.
 //	follower   A blocked event. It waits behind the parked event of its key.
 //	release    To release a key is to make its first follower parked and due, or to unblock the key if it has none.
 //	           In the logs, to release a parked event is to end its claim.

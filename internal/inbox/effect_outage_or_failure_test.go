@@ -161,7 +161,7 @@ func TestAnErrorOfCommitThatProvesNothingLeavesTheOutcomeOpen(t *testing.T) {
 	}
 }
 
-func TestALostAnswerToTheCommitOfADeathLeavesTheOutcomeOpen(t *testing.T) {
+func TestALostAnswerToTheCommitOfADeadLetterLeavesTheOutcomeOpen(t *testing.T) {
 	t.Parallel()
 	forDrivers(t, func(t *testing.T, name string) {
 		_, dsn := testkit.MigratedDatabase(t)

@@ -75,7 +75,7 @@ type Event struct {
 type Returned = struct {
 	// RecordID is the record's own event_id. If the inbox has a row under that id, the delivery is a duplicate.
 	RecordID string
-	// Own means that this consumer wrote the record. If the event is still dead, Once handles it, and Bury counts another death.
+	// Own means that this consumer wrote the record. If the event is still dead, Once handles it, and Bury gives it up again.
 	Own bool
 }
 

@@ -27,7 +27,7 @@ var (
 )
 
 // attemptedSQL is the condition that a handler has already attempted the event of a claimed row. Such an event must not become a
-// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or a death.
+// skip. The column attempts cannot tell, because event.RetryAfter counts no attempt. So the condition looks for an error or deaths > 0.
 //
 // Middleware can also fail on an event that has no route, and then no handler has run. Such a row has roster.NoHandler in its column
 // stack, and the condition leaves it out.

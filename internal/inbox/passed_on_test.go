@@ -36,11 +36,11 @@ func TestEachWayIntoTheInboxRefusesAnEventThatMayBePassedOn(t *testing.T) {
 	require.Equal(t, 3, r.effects())
 	require.Zero(t, r.fallbacks.Load())
 
-	death := inbox.Death{Class: inbox.ClassTransient, LastError: "another cause"}
-	_, err = r.store.Park(t.Context(), events[1], death, 0, inbox.Block)
+	otherFailure := inbox.Death{Class: inbox.ClassTransient, LastError: "another cause"}
+	_, err = r.store.Park(t.Context(), events[1], otherFailure, 0, inbox.Block)
 	require.ErrorIs(t, err, inbox.ErrPassedOn)
 	for _, want := range []inbox.Outcome{inbox.Applied, inbox.Duplicate} {
-		outcome, err := r.store.Bury(t.Context(), events[1], death, nil)
+		outcome, err := r.store.Bury(t.Context(), events[1], otherFailure, nil)
 		require.NoError(t, err)
 		require.Equal(t, want, outcome)
 	}

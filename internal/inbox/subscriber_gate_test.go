@@ -108,8 +108,8 @@ func TestAStaleClaimChangesNothing(t *testing.T) {
 			return store.Once(t.Context(), e, inbox.Limits{}, unexpected)
 		},
 		"park": func(e inbox.Event) (inbox.Outcome, error) { return store.ParkAgain(t.Context(), e, failure, 0) },
-		"bury": func(e inbox.Event) (inbox.Outcome, error) {
-			return store.Bury(t.Context(), e, failure, func(context.Context, *sql.Tx, int) error { panic("buried") })
+		"give up": func(e inbox.Event) (inbox.Outcome, error) {
+			return store.Bury(t.Context(), e, failure, func(context.Context, *sql.Tx, int) error { panic("given up") })
 		},
 	} {
 		outcome, err := attempt(inHand(stale))

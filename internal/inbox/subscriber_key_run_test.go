@@ -182,7 +182,7 @@ func TestAnEventThatIsReplayedDuringAKeysRunIsNotLeftBehind(t *testing.T) {
 	waiting(t, store, 3)
 	_, messages := subscribe(t, db, withoutPolls)
 	msg := testkit.Receive(t, messages)
-	bury(t, store, inHand(msg))
+	giveUp(t, store, inHand(msg))
 	msg.Ack()
 	require.Equal(t, "a-2", finish(t, store, messages))
 	require.NoError(t, store.Replay(t.Context(), "projection", "a-1", operator))
@@ -219,7 +219,7 @@ func TestANewEventWaitsForAnEventThatIsReplayedDuringAKeysRun(t *testing.T) {
 	waiting(t, store, 3)
 	_, messages := subscribe(t, db, withoutPolls)
 	first := testkit.Receive(t, messages)
-	bury(t, store, inHand(first))
+	giveUp(t, store, inHand(first))
 	first.Ack()
 
 	second := testkit.Receive(t, messages)

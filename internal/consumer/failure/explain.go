@@ -78,7 +78,7 @@ func Infrastructure(doing string, err error) error {
 }
 
 // Lasting marks an error for which the handler is not to blame, and which an immediate retry would not mend. The event is parked with
-// its key at once, so that it neither dies nor stops its partition. event.Permanent and event.RetryAfter in err take precedence.
+// its key at once, so that it neither is given up nor stops its partition. event.Permanent and event.RetryAfter in err take precedence.
 func Lasting(err error) error { return lasting{err} }
 
 // IsLasting reports whether err has the mark of Lasting, and nothing that takes precedence.

@@ -241,7 +241,7 @@ func (s *Subscription) settleUnrecorded(msg *message.Message) bool {
 	if !d.Event().Replayed {
 		return true
 	}
-	err := s.settler.Bury(&d, event.Permanent(errUnrecorded))
+	err := s.settler.GiveUp(&d, event.Permanent(errUnrecorded))
 	if err != nil {
 		s.settler.Logger.Error("Cannot give up an event; it is delivered again", delivery.Loggable(err), d.LogFields(nil))
 	}

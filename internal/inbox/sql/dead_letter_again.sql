@@ -1,7 +1,7 @@
 -- Changes a parked event to dead, as the first statement of its transaction. Waits for a running handler, up to the lock limit.
--- With a null claim, it counts another death of a dead letter that returned on its topic.
+-- With a null claim, it counts another failure of a dead letter that returned on its topic.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 further attempts, $6 error class,
--- $7 first error of this round, $8 last error, $9 stack, $10 fingerprint, $11 claim. Rows: the number of deaths, topic and key hash,
+-- $7 first error of this round, $8 last error, $9 stack, $10 fingerprint, $11 claim. Rows: the column deaths, topic and key hash,
 -- or none if it is no longer parked or under another claim. Index: inbox_pkey.
 with limits as materialized (
   select {{limits}}

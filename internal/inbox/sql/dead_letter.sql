@@ -1,7 +1,7 @@
 -- Stores a dead letter, as the first statement of its transaction. The sequence keeps the order of failures for a replay.
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 event_id, $5 attempts, $6 error class, $7 first
 -- error, $8 last error, $9 stack, $10 fingerprint, $11 topic, $12 partition, $13 offset, $14 record time, $15 SHA-256 of the payload,
--- $16 record key, $17 payload, $18 headers. Rows: the number of deaths, or none if the event has a row already. Index: inbox_pkey.
+-- $16 record key, $17 payload, $18 headers. Rows: the column deaths, or none if the event has a row already. Index: inbox_pkey.
 with limits as materialized (
   select {{limits}}
 )
