@@ -31,7 +31,7 @@ var ErrHandlerHangs = router.ErrHandlerHangs
 // Health returns nil while events flow, and otherwise an error that names each problem:
 //   - The pipeline is not running, or a handler of Subscriber is not.
 //   - PostgreSQL does not answer, the pool has been full for 30 s, or Millrace's tables were emptied.
-//   - The events of this process have stopped because a migration or a database privilege is missing. Other missing privileges are only logged.
+//   - The events of this process have stopped because a migration or a privilege is missing. Other missing privileges are only logged.
 //   - The outbox's sequence returns numbers that were used before, so unsent events count as sent.
 //   - The consumers read a topic from another broker, but its events are sent with PostgreSQL as the broker.
 //   - The relay has no lease, its statements or sends fail, or a topic takes no events, such as a missing dead-letter topic.

@@ -15,10 +15,10 @@ func TestOnlyTheLatestClaimStoresAResult(t *testing.T) {
 	store, db := newStore(t)
 	ctx := t.Context()
 	for id, finish := range map[string]func(inbox.Event) (inbox.Outcome, error){
-		"handled":  func(e inbox.Event) (inbox.Outcome, error) { return store.Once(ctx, e, inbox.Limits{}, nothing) },
-		"parked":   func(e inbox.Event) (inbox.Outcome, error) { return store.ParkAgain(ctx, e, failure, time.Hour) },
-		"given up": func(e inbox.Event) (inbox.Outcome, error) { return store.Bury(ctx, e, failure, nil) },
-		"left":     func(e inbox.Event) (inbox.Outcome, error) { return store.Leave(ctx, e, "paid") },
+		"handled": func(e inbox.Event) (inbox.Outcome, error) { return store.Once(ctx, e, inbox.Limits{}, nothing) },
+		"parked":  func(e inbox.Event) (inbox.Outcome, error) { return store.ParkAgain(ctx, e, failure, time.Hour) },
+		"dead":    func(e inbox.Event) (inbox.Outcome, error) { return store.Bury(ctx, e, failure, nil) },
+		"left":    func(e inbox.Event) (inbox.Outcome, error) { return store.Leave(ctx, e, "paid") },
 	} {
 		t.Run(id, func(t *testing.T) {
 			park(t, store, keyed(id, id))

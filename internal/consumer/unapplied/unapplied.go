@@ -1,7 +1,7 @@
 // Package unapplied remembers the aggregate versions that a consumer will never apply. An operator's correction takes a version of its
 // own, and each consumer applies only that version or the original's. A handlers.Sequence would wait for the other for ever.
 //
-// The rows are never deleted, because the aggregate's next event can come at any time. If the table or a privilege on it is missing, nothing
+// The rows are never deleted, because the aggregate's next event can come at any time. If the table or a privilege is missing, nothing
 // is remembered, and such a version is an ordinary gap.
 package unapplied
 
