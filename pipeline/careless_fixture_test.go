@@ -96,8 +96,8 @@ func newCarelessService(t *testing.T, broker pipeline.Broker, consumers ...*care
 	return s
 }
 
-// bothModes returns a consumer for each mode and each way to hide an error.
-func bothModes() []*careless {
+// carelessInBothModes returns a consumer for each mode and each way to hide an error.
+func carelessInBothModes() []*careless {
 	return []*careless{{way: "first"}, {way: "first", poisons: true}, {way: "second"}, {way: "second", poisons: true}}
 }
 

@@ -16,7 +16,7 @@ import (
 
 func TestALostPartitionLosesNoEventOfACarelessHandler(t *testing.T) {
 	t.Parallel()
-	s := newCarelessService(t, "", bothModes()...)
+	s := newCarelessService(t, "", carelessInBothModes()...)
 	s.start()
 	s.beginSlowCalls()
 	for _, c := range s.consumers {
@@ -27,7 +27,7 @@ func TestALostPartitionLosesNoEventOfACarelessHandler(t *testing.T) {
 
 func TestALostCursorLosesNoEventOfACarelessHandler(t *testing.T) {
 	t.Parallel()
-	s := newCarelessService(t, pipeline.Postgres, bothModes()...)
+	s := newCarelessService(t, pipeline.Postgres, carelessInBothModes()...)
 	s.start()
 	s.beginSlowCalls()
 	// Another process takes the cursors, as after a freeze, and then ends.
@@ -37,7 +37,7 @@ func TestALostCursorLosesNoEventOfACarelessHandler(t *testing.T) {
 
 func TestARebalanceLosesNoEventOfACarelessHandler(t *testing.T) {
 	t.Parallel()
-	s := newCarelessService(t, "", bothModes()...)
+	s := newCarelessService(t, "", carelessInBothModes()...)
 	const partitions = 2
 	s.placed.Topic = testkit.Topic(t, partitions)
 	client := testkit.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))

@@ -18,7 +18,7 @@ func TestAStopLosesNoEventOfACarelessHandler(t *testing.T) {
 			otherWays := []*careless{
 				{way: "chain"}, {way: "consume"}, {way: "batch"}, {way: "slice"}, {way: "first", parked: true}, {way: "second", parked: true},
 			}
-			s := newCarelessService(t, broker, append(bothModes(), otherWays...)...)
+			s := newCarelessService(t, broker, append(carelessInBothModes(), otherWays...)...)
 			stop := s.start()
 			s.beginSlowCalls()
 			stop()

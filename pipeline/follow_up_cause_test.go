@@ -22,8 +22,8 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// inBothModes runs a test with a handler's transaction, and without one.
-func inBothModes(t *testing.T, test func(t *testing.T, s *sender, config handlers.ConsumerConfig)) {
+// sendingInBothModes runs a test with a handler's transaction, and without one.
+func sendingInBothModes(t *testing.T, test func(t *testing.T, s *sender, config handlers.ConsumerConfig)) {
 	for name, noTx := range map[string]bool{"transaction": false, "NoTransaction": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -62,7 +62,7 @@ func (s *sender) lineage(topic string) []string {
 
 func TestAFollowUpNamesItsCauseAndKeepsItsOwnValues(t *testing.T) {
 	t.Parallel()
-	inBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
+	sendingInBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
 		s.handleOrder(config, func(msg *message.Message) error {
 			ctx := msg.Context()
 			bare, withoutID := plain(ctx, "bare"), msg.CopyWithContext()
@@ -94,7 +94,7 @@ func TestAPoisonCopyIsNoFollowUp(t *testing.T) {
 
 func TestARequeuedMessageIsNoFollowUpUnlikeAMessageWithItsMetadata(t *testing.T) {
 	t.Parallel()
-	inBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
+	sendingInBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
 		s.handleOrder(config, func(msg *message.Message) error {
 			followUp := message.NewMessageWithContext(msg.Context(), "another", []byte("another"))
 			followUp.Metadata = maps.Clone(msg.Metadata)
@@ -106,7 +106,7 @@ func TestARequeuedMessageIsNoFollowUpUnlikeAMessageWithItsMetadata(t *testing.T)
 
 func TestABinaryCorrelationIDThatAHandlerPassesOnKeepsItsBytes(t *testing.T) {
 	t.Parallel()
-	inBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
+	sendingInBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
 		s.handleOrder(config, func(msg *message.Message) error {
 			return s.Publisher().Publish("invoices", msg.CopyWithContext())
 		}, event.CorrelationIDKey, "\xff")
@@ -117,7 +117,7 @@ func TestABinaryCorrelationIDThatAHandlerPassesOnKeepsItsBytes(t *testing.T) {
 
 func TestAGoroutineThatOutlivesItsHandlerStillNamesTheCause(t *testing.T) {
 	t.Parallel()
-	inBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
+	sendingInBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
 		contexts := make(chan context.Context, 1)
 		s.handleOrder(config, func(msg *message.Message) error {
 			contexts <- context.WithoutCancel(msg.Context())
@@ -169,7 +169,7 @@ func TestFollowUpGivesAtOnceTheIDThatPublishWouldDerive(t *testing.T) {
 
 func TestFollowUpKeepsAChosenIDAndDerivesNoneOutsideAHandlersTransaction(t *testing.T) {
 	t.Parallel()
-	inBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
+	sendingInBothModes(t, func(t *testing.T, s *sender, config handlers.ConsumerConfig) {
 		read := make(chan string, 2)
 		s.handleOrder(config, func(msg *message.Message) error {
 			chosen := event.New("x", nil, event.WithID("chosen"), event.FollowUp(msg.Context(), "invoices"))
