@@ -1,6 +1,6 @@
 // Package move shows the move from plain Watermill to Millrace: see docs/guides/move-from-watermill.md.
 //
-// Open and AddMixedHandlers are the code of its two stages, and Service moves cqrs handlers on Kafka, with a pool of its own.
+// Open and AddMixedHandlers are the code of its two modes, and Service moves cqrs handlers on Kafka, with a pool of its own.
 //
 // Each folder moves only the outbox. It has one program twice, as "before" and "after". Compare them:
 //

@@ -7,7 +7,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// AddMixedHandlers gives bill the transaction, and leaves mail in the first stage.
+// AddMixedHandlers gives bill the transaction, and leaves mail in at-least-once mode.
 func AddMixedHandlers(
 	p *pipeline.Pipeline, router *message.Router, poisonQueue, retry message.HandlerMiddleware, bill, mail message.NoPublishHandlerFunc,
 ) error {

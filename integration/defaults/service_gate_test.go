@@ -29,8 +29,8 @@ const serviceVariable = "MILLRACE_TEST_SERVICE"
 // The ways to publish and consume.
 const (
 	declared          = "declared"
-	transactionalMode = "second stage"
-	atLeastOnce       = "first stage"
+	transactionalMode = "transactional mode"
+	atLeastOnce       = "at-least-once mode"
 )
 
 const accounts = 10

@@ -90,7 +90,7 @@ func TestTwentyFailoversWhileRequestsTimeOut(t *testing.T) {
 	}
 }
 
-// run starts the pipeline, and a team's router with a handler of each stage.
+// run starts the pipeline, and a team's router with a handler of each mode.
 func (s *shop) run(p *pipeline.Pipeline) (stop func()) {
 	router := message.NewDefaultRouter(&s.log)
 	router.AddMiddleware(p.Middleware)

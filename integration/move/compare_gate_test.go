@@ -34,7 +34,7 @@ const (
 	marked = "event_id label millrace_generated_id millrace_uuid order_id partition_key"
 )
 
-// onKafka lists all that the probes may see differently in the first stage.
+// onKafka lists all that the probes may see differently in at-least-once mode.
 var onKafka = []difference{
 	{"UUID", "an empty UUID", everybody, `""`, "the event_id"},
 	{"Metadata", "the keys of the metadata", everybody, "label order_id", added},
@@ -50,7 +50,7 @@ var onPostgres = slices.Concat(onKafka, []difference{
 	{"Duplicates", "a record that was sent twice", only(downstream), "twice, twice", "twice"},
 })
 
-// withTheTransaction lists all that the probes may see differently in the second stage.
+// withTheTransaction lists all that the probes may see differently in transactional mode.
 var withTheTransaction = []difference{
 	{"Order", "the successes after a1 has kept failing", inside, "a1, a2, b1", "b1, a1, a2"},
 	{"Order", "the deliveries of a2, which waits for a1", only(front), "nil", "nil, nil"},
@@ -94,22 +94,22 @@ type observation struct {
 	by   observer
 }
 
-// One service runs on watermill-sql, Watermill's forwarder and watermill-kafka, and then in each stage of the move.
+// One service runs on watermill-sql, Watermill's forwarder and watermill-kafka, and then in each mode.
 // With -v, the test prints all that stays the same.
 func TestTheMoveChangesOnlyWhatIsListed(t *testing.T) {
 	t.Parallel()
 	before := observe(t, watermillStack(t))
 	for _, driver := range []string{"postgres", "pgx"} {
-		t.Run("first stage/Kafka/"+driver, func(t *testing.T) {
+		t.Run("at-least-once mode/Kafka/"+driver, func(t *testing.T) {
 			t.Parallel()
 			compare(t, before, observe(t, atLeastOnce(t, "", driver)), onKafka)
 		})
-		t.Run("first stage/PostgreSQL/"+driver, func(t *testing.T) {
+		t.Run("at-least-once mode/PostgreSQL/"+driver, func(t *testing.T) {
 			t.Parallel()
 			compare(t, before, observe(t, atLeastOnce(t, pipeline.Postgres, driver)), onPostgres)
 		})
 	}
-	t.Run("second stage", func(t *testing.T) {
+	t.Run("transactional mode", func(t *testing.T) {
 		t.Parallel()
 		compare(t, before, observe(t, transactionalMode(t)), withTheTransaction)
 	})

@@ -31,7 +31,7 @@ import (
 )
 
 // Samples that work alone can contradict each other, so this test takes the guide's steps in their order. Orders arrive during each
-// change of stage. They pause for the changes from and to Watermill, as the guide asks.
+// change of mode. They pause for the changes from and to Watermill, as the guide asks.
 func TestAServiceThatFollowsTheGuideHasTheTablesOfOneThatNeverMoved(t *testing.T) {
 	t.Parallel()
 	command := filepath.Join(t.TempDir(), "millrace")

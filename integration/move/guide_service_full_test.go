@@ -145,7 +145,7 @@ func (s *site) start(version shopRelease) *shopReplica {
 	return r
 }
 
-// beginOrReuse is the function that the second stage replaces.
+// beginOrReuse is the function that the transactional mode replaces.
 func (r *shopReplica) beginOrReuse(ctx context.Context, fn func(context.Context) error) error {
 	if ctx.Value(guides.TxKey{}) != nil {
 		return fn(ctx)

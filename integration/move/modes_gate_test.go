@@ -2,7 +2,7 @@
 
 package move_test
 
-// This file tests the code of the guide's two stages.
+// This file tests the code of the guide's two modes.
 
 import (
 	"context"
@@ -88,7 +88,7 @@ func TestWithTxWritesInTheTransactionOfTheApplicationsPool(t *testing.T) {
 }
 
 // Both handlers write, publish and fail: bill once, and mail always.
-func TestOneRouterRunsHandlersOfBothStages(t *testing.T) {
+func TestOneRouterRunsHandlersOfBothModes(t *testing.T) {
 	t.Parallel()
 	p, own := openBesideOwnPool(t)
 	testkit.Exec(t, own, "create table effect (handler text)")

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// The stages of docs/guides/transactional-mode.md.
+// The modes of docs/guides/transactional-mode.md.
 var (
 	unchanged       = release{noTransaction: true}
 	unchangedParks  = release{noTransaction: true, parks: true}
@@ -46,7 +46,7 @@ func TestARollingDeployToTheTransactionAndBackLosesNoEvent(t *testing.T) {
 				b.until("the plain record is parked", func() bool { return b.count("parked") == len(parked) })
 			}
 		}
-		// roll replaces one replica after the other, so both stages run at the same time.
+		// roll replaces one replica after the other, so both modes run at the same time.
 		roll := func(to release) {
 			for i, old := range fleet {
 				writePlain()
@@ -85,7 +85,7 @@ func TestARollingDeployToTheTransactionAndBackLosesNoEvent(t *testing.T) {
 			}
 			all += n
 		}
-		// The first stage may repeat an event if a busy machine makes it lose its partition, so only first effects count.
+		// The at-least-once mode may repeat an event if a busy machine makes it lose its partition, so only first effects count.
 		firstEffects := func() []string {
 			return testkit.Column[string](t, b.db, "select event_id from effect group by event_id order by min(n)")
 		}
@@ -101,14 +101,14 @@ func TestARollingDeployToTheTransactionAndBackLosesNoEvent(t *testing.T) {
 	})
 }
 
-// The first stage knows a record without an event_id by its offset, and the second by its UUID.
-func TestAfterAKillNeitherStageRepeatsAHandledRecord(t *testing.T) {
+// The at-least-once mode knows a record without an event_id by its offset, and the transactional mode by its UUID.
+func TestAfterAKillNeitherModeRepeatsAHandledRecord(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ killed, next release }{
 		"to the transaction": {unchanged, withTransaction},
 		"back":               {withTransaction, unchanged},
-		"first stage":        {unchanged, unchanged},
-		"second stage":       {withTransaction, withTransaction},
+		"at-least-once mode": {unchanged, unchanged},
+		"transactional mode": {withTransaction, withTransaction},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -133,7 +133,7 @@ func TestOnlyTheTransactionalModeTakesARepeatedUUIDForACopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		version       release
 		effects, dead int
-	}{"first stage": {unchanged, 4, 0}, "second stage": {withTransaction, 2, 1}} {
+	}{"at-least-once mode": {unchanged, 4, 0}, "transactional mode": {withTransaction, 2, 1}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBank(t, "")

@@ -84,7 +84,7 @@ func TestParkedEventsContinueSoonAfterTheirFault(t *testing.T) {
 	const events = 6
 	for name, start := range map[string]func(*fault){
 		"Middleware": func(f *fault) { f.onOwnRouter(handlers.ConsumerConfig{}) },
-		"first stage": func(f *fault) {
+		"at-least-once mode": func(f *fault) {
 			f.onOwnRouter(handlers.ConsumerConfig{NoTransaction: true, Park: &middleware.Park{MinDelay: time.Second}})
 		},
 		"Call": func(f *fault) { f.asCall(handlers.ConsumerConfig{}) },

@@ -97,9 +97,9 @@ func TestOneSuccessWakesAllEventsWithItsErrorAndNoOthers(t *testing.T) {
 			s.config.Batch = 8
 			return s.startOwnRouter(handlers.ConsumerConfig{}, succeed)
 		},
-		"first stage": ownRouter(handlers.ConsumerConfig{NoTransaction: true, Park: &middleware.Park{MinDelay: time.Second}}),
-		"Call":        consume(handlers.ConsumerConfig{}, (*service).call),
-		"For":         consume(handlers.ConsumerConfig{Park: &middleware.Park{For: time.Hour}}, (*service).handler),
+		"at-least-once mode": ownRouter(handlers.ConsumerConfig{NoTransaction: true, Park: &middleware.Park{MinDelay: time.Second}}),
+		"Call":               consume(handlers.ConsumerConfig{}, (*service).call),
+		"For":                consume(handlers.ConsumerConfig{Park: &middleware.Park{For: time.Hour}}, (*service).handler),
 	} {
 		for brokerName, broker := range brokers {
 			t.Run(name+"/"+brokerName, func(t *testing.T) {
@@ -250,7 +250,7 @@ func TestEarlyRoundsWaitForAnOpenBreaker(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(began), trials*time.Second)
 }
 
-func TestRetryAfterIsNoProbe(t *testing.T) {
+func TestAnEventWithRetryAfterIsNoProbe(t *testing.T) {
 	t.Parallel()
 	s := newConsumingService(t, pipeline.Postgres)
 	s.park("alike", 1)

@@ -22,12 +22,12 @@ import (
 func TestWatermillKafkasContextFunctionsAnswerForNewAndParkedEvents(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		start        stage
+		start        mode
 		broker, want string
 	}{
-		"first stage":      {atLeastOnce, "kafka", "b 0 true 1 true"},
-		"second stage":     {transactionalMode, "kafka", "b 0 true 1 true"},
-		"PostgreSQL alone": {atLeastOnce, "postgres", "b 0 false 0 false"},
+		"at-least-once mode": {atLeastOnce, "kafka", "b 0 true 1 true"},
+		"transactional mode": {transactionalMode, "kafka", "b 0 true 1 true"},
+		"PostgreSQL alone":   {atLeastOnce, "postgres", "b 0 false 0 false"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -61,9 +61,9 @@ func TestAllPartitionsRunAtOnceOnlyWithoutATransactionAndALimit(t *testing.T) {
 	t.Parallel()
 	const partitions = 20
 	for name, c := range map[string]struct {
-		start             stage
+		start             mode
 		parallelism, want int
-	}{"first stage": {atLeastOnce, 0, partitions}, "a limit": {atLeastOnce, 1, 1}, "second stage": {transactionalMode, 0, 16}} {
+	}{"at-least-once mode": {atLeastOnce, 0, partitions}, "a limit": {atLeastOnce, 1, 1}, "transactional mode": {transactionalMode, 0, 16}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newService(t, "kafka")

@@ -16,10 +16,10 @@ import (
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 )
 
-// stage starts a replica in one stage of the move.
-type stage func(*service, handlers.ConsumerConfig, message.NoPublishHandlerFunc) *replica
+// mode starts a replica in one mode.
+type mode func(*service, handlers.ConsumerConfig, message.NoPublishHandlerFunc) *replica
 
-var atLeastOnce, transactionalMode stage = (*service).startNoting, (*service).startWithTransaction
+var atLeastOnce, transactionalMode mode = (*service).startNoting, (*service).startWithTransaction
 
 func (s *service) startWithTransaction(own handlers.ConsumerConfig, handler message.NoPublishHandlerFunc) *replica {
 	s.t.Helper()
@@ -38,11 +38,11 @@ func (s *service) startWithTransaction(own handlers.ConsumerConfig, handler mess
 	return s.run(r)
 }
 
-func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
+func TestEachModeKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
 	t.Parallel()
 	s := newService(t, "kafka")
 	var want []string
-	readAll := func(start stage, added ...string) {
+	readAll := func(start mode, added ...string) {
 		var records []*kgo.Record
 		for _, uuid := range added {
 			records = append(records, record(s.topic, uuid, uuid))
@@ -62,10 +62,10 @@ func TestEachStageKnowsExactlyTheRecordsThatTheOtherHasHandled(t *testing.T) {
 	require.Zero(t, s.rows("dead"))
 }
 
-func TestTheAtLeastOnceModeKnowsARecordThatTheSecondHasHandledOnASecondTopic(t *testing.T) {
+func TestTheAtLeastOnceModeKnowsARecordThatTheOtherModeHasHandledOnASecondTopic(t *testing.T) {
 	t.Parallel()
 	s := newService(t, "kafka")
-	read := func(start stage, payload string) {
+	read := func(start mode, payload string) {
 		testkit.Produce(t, record(s.topic, "passed-on", payload))
 		r := start(s, handlers.ConsumerConfig{}, nil)
 		s.eventually("the record is handled", func() bool { return s.runsOf(payload) > 0 })
@@ -91,7 +91,7 @@ func (s *searches) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.T
 
 func (*searches) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-func TestTheTransactionalModeSearchesOnlyUpToTheLastRowOfTheFirst(t *testing.T) {
+func TestTheTransactionalModeSearchesOnlyUpToTheLastRowOfTheOtherMode(t *testing.T) {
 	t.Parallel()
 	for otherRows, statements := range map[int]int32{0: 4, 1001: 24} {
 		t.Run(fmt.Sprint(otherRows, " other rows"), func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// prices is in the first stage, and the events of its topic have no keys. Its faulty release fails after the effect, so the oracle also
+// prices is in at-least-once mode, and the events of its topic have no keys. Its faulty release fails after the effect, so the oracle also
 // counts the poisoned events. The table unread_poison lists those that only PostgreSQL has, until triage reads them. A restore takes
 // that table back too.
 const (

@@ -4,7 +4,7 @@
 // clock() and expires records itself. Services run only within a step, until their work is done, so the clock can jump between steps.
 //
 // A shop writes two topics and has five consumers. Two of them have a Watermill router of their own: one with the pipeline's Subscriber
-// and Middleware, and one on watermill-kafka. A sixth consumer runs in a peer. A seventh is in the first stage: it has a PoisonQueue,
+// and Middleware, and one on watermill-kafka. A sixth consumer runs in a peer. A seventh is in at-least-once mode: it has a PoisonQueue,
 // and reads a third topic, whose events have no keys. An oracle, which shares no code with Millrace, checks these rules:
 //
 //  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
@@ -15,7 +15,7 @@
 //  4. A call is repeated only after a restore or retention has lost its record, and with the same idempotency key.
 //  5. A paused consumer takes no event from its topic.
 //  6. No outbox or inbox row of the shop has the payload of an erased event.
-//  7. In the first stage, no event overtakes those that are handled again.
+//  7. In at-least-once mode, no event overtakes those that are handled again.
 //
 // A history that begins with the step "postgres" has PostgreSQL as its broker until the step "switch". Nothing in it damages the log,
 // so there a reported loss is a failure too. A history with the step "one-shard" has one shard from its start.
