@@ -49,7 +49,7 @@ type Problem struct {
 	Detail string `json:"detail"` // what is wrong and what to do, in one line
 }
 
-// ReadStatus returns the status of the outbox in a schema; "" is the default schema. It needs the rights of a relay or an operator.
+// ReadStatus returns the status of the outbox in a schema; "" is the default schema. It needs the privileges of a relay or an operator.
 func ReadStatus(ctx context.Context, db *sql.DB, schema string) (Status, error) {
 	schema = cmp.Or(schema, postgres.DefaultSchema)
 	if err := postgres.ValidateSchema(schema); err != nil {

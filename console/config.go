@@ -61,7 +61,7 @@ type Config struct {
 type Peer struct {
 	// Name is shown on the pages. It has at most 63 letters, digits, underscores, dots and hyphens.
 	Name string
-	// DB needs the rights of migrations.Peer. The console never closes it, and never shows or logs the text of its errors.
+	// DB needs the privileges of migrations.Peer. The console never closes it, and never shows or logs the text of its errors.
 	DB *sql.DB
 	// Schema holds the peer's tables. The default is "millrace".
 	Schema string
@@ -111,7 +111,7 @@ const (
 	Operator Role = "operator"
 )
 
-// may reports whether the user has the rights of a role. Nobody has the rights of an unknown role.
+// may reports whether the user has the privileges of a role. Nobody has the privileges of an unknown role.
 func (u User) may(needed Role) bool {
 	return strings.TrimSpace(u.Name) != "" && (needed == Viewer || needed == Operator) && (u.Role == needed || u.Role == Operator)
 }

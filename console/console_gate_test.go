@@ -213,7 +213,7 @@ func TestEveryRouteHasARule(t *testing.T) {
 	}
 	require.Equal(t, "0", s.value("select count(*) from millrace.audit"))
 
-	// A posted search has the rights of its link, also behind a proxy that changes the Host header.
+	// A posted search has the privileges of its link, also behind a proxy that changes the Host header.
 	require.Contains(t, s.send(console.Viewer, "search", "q=00000007", "Origin", "http://proxy.example").Body.String(), "e00000007")
 	require.NotContains(t, s.send(console.Viewer, "search", "q=key-7").Body.String(), "e00000007")
 	for _, filter := range []string{"key=key-7", "q=7&tenant=acme"} {

@@ -20,7 +20,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// site is a console on a day of events. It has only the operator's rights in the database.
+// site is a console on a day of events. It has only the operator's privileges in the database.
 type site struct {
 	t       *testing.T
 	db      *sql.DB

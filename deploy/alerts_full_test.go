@@ -134,7 +134,7 @@ func (m *monitor) fired(want ...string) {
 	require.FailNow(m.t, "the alerts do not settle", "want %q, fired %q, active %q, %v", want, got, all, err)
 }
 
-// role starts one role of "millrace run" with the rights of its purpose.
+// role starts one role of "millrace run" with the privileges of its purpose.
 func (l *live) role(role string, purpose migrations.Purpose) *process {
 	l.t.Helper()
 	return start(l.t, "millrace", node{[]any{"run", "--roles", role}}, []string{

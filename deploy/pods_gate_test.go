@@ -21,8 +21,8 @@ import (
 
 const orders = "example.orders"
 
-// rights are those that docs/production/kubernetes.md names for each secret.
-var rights = map[string][]migrations.Purpose{
+// privileges are those that docs/production/kubernetes.md names for each secret.
+var privileges = map[string][]migrations.Purpose{
 	"millrace-relay": {migrations.Relay}, "millrace-consumer": {migrations.Consumer, migrations.Writer},
 	"millrace-console": {migrations.Operator},
 	"millrace-replay":  {migrations.Operator}, "millrace-reconcile": {migrations.Reconcile}, "millrace-retention": {migrations.Retention},
@@ -87,7 +87,7 @@ func (s site) pod(name string) pod {
 	spec := manifests(t)[name].at("spec.template.spec")
 	p := pod{container: spec.at("containers").items()[0], grace: seconds(spec.at("terminationGracePeriodSeconds")), dsn: s.dsn}
 	if secret := spec.at("volumes").items()[0].at("secret.secretName").String(); secret != "millrace-migrate" {
-		p.dsn = testkit.As(t, s.dsn, rights[secret]...)
+		p.dsn = testkit.As(t, s.dsn, privileges[secret]...)
 	}
 	secrets := t.TempDir()
 	mode, set := spec.at("volumes").items()[0].at("secret.defaultMode").value.(int)
@@ -160,7 +160,7 @@ func TestPodsPassTheirProbesSurviveAnOutageAndStopWithinTheirGrace(t *testing.T)
 		p.answers("readinessProbe", http.StatusOK)
 		pods = append(pods, p)
 	}
-	require.Len(t, pods, len(rights))
+	require.Len(t, pods, len(privileges))
 	s.write("first", orders)
 	s.becomesTrue("select count(*) = 1 from millrace.outbox_status where topic = 'example.invoices' and state = 'sent'")
 

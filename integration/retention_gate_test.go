@@ -16,7 +16,7 @@ import (
 )
 
 // Retention deletes events after a run of the ledger has proven them. Later runs do not report their remaining records and inbox
-// rows as findings. Each part has only the rights of its role.
+// rows as findings. Each part has only the privileges of its role.
 func TestWhatIsDeletedWasProvenAndIsNotMissedAfterwards(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 2)

@@ -86,7 +86,7 @@ func TestAnUnreachablePeerGivesUnknownAndKeepsItsEvents(t *testing.T) {
 		{"pgx", through, "did not answer"},
 		{"postgres", through, "did not answer"},
 		{"pgx", testkit.Login(t, billing.dsn, "nobody", password), "refused the login"},
-		{"pgx", testkit.Login(t, billing.dsn, testkit.Role(t, billing.dsn), testkit.RolePassword), "lacks a right"},
+		{"pgx", testkit.Login(t, billing.dsn, testkit.Role(t, billing.dsn), testkit.RolePassword), "lacks a privilege"},
 		{"pgx", testkit.DSN(t), "no tables"},
 		{"postgres", "postgres://ann:" + password + "%zz@127.0.0.1/billing", "check its address"},
 	} {

@@ -24,7 +24,7 @@ var inputsSQL string
 // are no operations of the run, so these numbers are in no category. They are read during the run, after its watermark.
 //
 // A run compares the offsets that the consumer has passed with its inbox, and reports "skipped" and "behind_log". That needs a
-// consumer that stores its offsets, as a pipeline does, and the right to read the topic. Otherwise Checked is false.
+// consumer that stores its offsets, as a pipeline does, and the privilege to read the topic. Otherwise Checked is false.
 type InputReport struct {
 	Consumer string `json:"consumer"`
 	Topic    string `json:"topic"`

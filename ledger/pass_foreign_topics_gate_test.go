@@ -102,7 +102,7 @@ func TestAServiceThatOnlyReadsSeesItsDeadLettersAndCleansItsInbox(t *testing.T) 
 	require.Empty(t, found(g.incrementally()))
 }
 
-// incrementally reconciles with the rights of that purpose, and a slice that is too short to read everything.
+// incrementally reconciles with the privileges of that purpose, and a slice that is too short to read everything.
 func (g *group) incrementally() ledger.Report {
 	g.t.Helper()
 	db := testkit.Open(g.t, "postgres", testkit.As(g.t, g.dsn, migrations.Reconcile))

@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// watch shows the consumers as a process with the rights of a purpose sees them.
+// watch shows the consumers as a process with the privileges of a purpose sees them.
 func (r *rig) watch(purpose migrations.Purpose) *shown {
 	r.t.Helper()
 	db := testkit.Open(r.t, "postgres", testkit.As(r.t, r.dsn, purpose))

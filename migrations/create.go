@@ -34,5 +34,5 @@ func (m *migrator) create(ctx context.Context, tx *sql.Tx) (bool, error) {
 	var steps strings.Builder
 	writeSteps(&steps, m.scripts)
 	note, handOver := m.names().KeepOwner()
-	return true, m.execute(ctx, tx, drop, note, steps.String(), handOver, m.extendRights(0, len(m.scripts)))
+	return true, m.execute(ctx, tx, drop, note, steps.String(), handOver, m.extendPrivileges(0, len(m.scripts)))
 }

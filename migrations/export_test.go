@@ -10,14 +10,14 @@ func Step(version int) (locks, statements string, err error) {
 	return m.config.substitute((&patience{longest: lockTimeout}).lock(up)), m.config.substitute(up), nil
 }
 
-// ExtendRights returns the SQL that would follow one more migration with these statements.
-func ExtendRights(statements string) (string, error) {
+// ExtendPrivileges returns the SQL that would follow one more migration with these statements.
+func ExtendPrivileges(statements string) (string, error) {
 	m, err := newMigrator(nil, Config{})
 	if err != nil {
 		return "", err
 	}
 	m.scripts = append(m.scripts, script{up: statements})
-	return m.config.substitute(m.extendRights(len(m.scripts)-1, len(m.scripts))), nil
+	return m.config.substitute(m.extendPrivileges(len(m.scripts)-1, len(m.scripts))), nil
 }
 
 var ErrServerVersion = errServerVersion

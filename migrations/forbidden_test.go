@@ -89,7 +89,7 @@ func TestNobodysOperatorsRunInTheSchemasFunctions(t *testing.T) {
 	require.NotEmpty(t, testkit.Scan[string](t, db, "select millrace.anchor()"))
 }
 
-// When the tables change, the rights must be updated too.
+// When the tables change, the privileges must be updated too.
 func TestGrantsKnowEveryTableSequenceAndFunction(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
@@ -137,7 +137,7 @@ func TestTheGrantsDoNotDependOnTheDefaultsForFunctions(t *testing.T) {
 	}
 }
 
-// Excess rights from earlier grants are revoked, however they were granted.
+// Excess privileges from earlier grants are revoked, however they were granted.
 func TestWhatARoleHadTooMuchItLoses(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
@@ -198,10 +198,10 @@ func login(t *testing.T, db *sql.DB, dsn string) *sql.DB {
 	return role
 }
 
-func attempts(t *testing.T, objects []object, rights []privilege.Right) (list []attempt) {
+func attempts(t *testing.T, objects []object, privileges []privilege.Privilege) (list []attempt) {
 	t.Helper()
 	may := func(o object, needed string, c column) bool {
-		return slices.ContainsFunc(rights, func(r privilege.Right) bool {
+		return slices.ContainsFunc(privileges, func(r privilege.Privilege) bool {
 			return r.Object == o.name && r.Privilege == needed && (len(r.Columns) == 0 || slices.Contains(r.Columns, c.name))
 		})
 	}

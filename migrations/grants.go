@@ -20,7 +20,7 @@ import (
 const maxRoleBytes = 63
 
 // Roles lists the database roles for each purpose. If a role has several purposes, name it under all of them in one call. A role
-// loses the rights of every purpose that does not list it.
+// loses the privileges of every purpose that does not list it.
 type Roles map[Purpose][]string
 
 // Validate returns an error that names every unknown purpose and invalid role name. At least one role is required.
@@ -64,9 +64,9 @@ var (
 	grantsSchemaSQL string
 )
 
-// Grants returns statements that give each role the rights of its purposes, whatever the default privileges were. They revoke its other
-// rights on these tables and functions. PUBLIC loses its rights on the tables, and on the functions that only some purposes may call.
-// The roles lose the right to create objects in the schema, unless the schema is public or has other tables than Millrace's.
+// Grants returns statements that give each role the privileges of its purposes, whatever the default privileges were. They revoke its other
+// privileges on these tables and functions. PUBLIC loses its privileges on the tables, and on the functions that only some purposes may call.
+// The roles lose the privilege to create objects in the schema, unless the schema is public or has other tables than Millrace's.
 // Run them in one transaction, as the owner of the tables. You can run them again.
 func Grants(config Config, roles Roles) (string, error) {
 	if err := errors.Join(config.Validate(), roles.Validate()); err != nil {
@@ -116,7 +116,7 @@ func grants(config Config, roles Roles, absent []string) string {
 	return b.String()
 }
 
-// revokeOnSchema returns the SQL that takes the roles' rights on the schema, unless Millrace shares the schema with the user.
+// revokeOnSchema returns the SQL that takes the roles' privileges on the schema, unless Millrace shares the schema with the user.
 func revokeOnSchema(config Config, roles Roles) string {
 	if config.Schema == "public" {
 		return ""
@@ -140,7 +140,7 @@ func (c Config) qualified(objects ...string) string {
 }
 
 // ApplyGrants runs the statements of Grants in tx. Roll tx back after an error. It fails, and names the roles, if one does
-// not exist, is a superuser or has the rights of the tables' owner.
+// not exist, is a superuser or has the privileges of the tables' owner.
 //
 // If Peer is the only purpose, the tables may lack migrations, because another service owns them. ApplyGrants then
 // leaves out the missing objects.
@@ -185,7 +185,7 @@ func checkRoles(ctx context.Context, tx *sql.Tx, config Config, roles Roles) err
 		case !exists:
 			errs = append(errs, fmt.Errorf("%w: %s: create role %[2]s login;", privilege.ErrNoRole, postgres.Quote(name)))
 		case unbound:
-			errs = append(errs, fmt.Errorf("%w: %s is a superuser or has the rights of the owner of the tables: use a role of its own", privilege.ErrUnboundRole, postgres.Quote(name)))
+			errs = append(errs, fmt.Errorf("%w: %s is a superuser or has the privileges of the owner of the tables: use a role of its own", privilege.ErrUnboundRole, postgres.Quote(name)))
 		}
 		return nil
 	})

@@ -92,8 +92,8 @@ var (
 // grows to at least 5 s, so that running handlers can end.
 //
 // If a superuser or a member of the tables' owner calls Up, the added objects belong to that owner, and get its default privileges.
-// Each role, and PUBLIC, gets the rights that its purposes need on them. Even if no migration is pending, Up gives PUBLIC and the
-// owner the rights that they lack on added objects, if the connected role owns those objects.
+// Each role, and PUBLIC, gets the privileges that its purposes need on them. Even if no migration is pending, Up gives PUBLIC and the
+// owner the privileges that they lack on added objects, if the connected role owns those objects.
 //
 // Up fails before it creates anything if the schema has other objects with the names that it needs. It also fails if you have built
 // the index of a pending migration yourself, and that index is invalid. It can return ErrShardCount. It needs PostgreSQL 14 or newer.
@@ -152,16 +152,16 @@ func up(ctx context.Context, db *sql.DB, config Config) error {
 	return err
 }
 
-// repair puts back the rows and rights that tables without a pending migration lack.
+// repair puts back the rows and privileges that tables without a pending migration lack.
 func (m *migrator) repair(ctx context.Context, tx *sql.Tx, f found, version int) error {
-	if err := m.restoreRows(ctx, tx, f); err != nil || version > len(m.scripts) { // a newer release may have narrowed a right
+	if err := m.restoreRows(ctx, tx, f); err != nil || version > len(m.scripts) { // a newer release may have narrowed a privilege
 		return err
 	}
 	var mayRun bool // a role without the language cannot migrate either, but may call Up at each start
 	if err := tx.QueryRowContext(ctx, "select has_language_privilege('plpgsql', 'usage')").Scan(&mayRun); err != nil || !mayRun {
 		return err
 	}
-	return m.execute(ctx, tx, m.extendRights(version, version))
+	return m.execute(ctx, tx, m.extendPrivileges(version, version))
 }
 
 // Down undoes the newest applied migration and does nothing when none is applied. It drops the tables of that migration

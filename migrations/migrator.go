@@ -129,7 +129,7 @@ func (m *migrator) apply(ctx context.Context, tx *sql.Tx, s script, p *patience)
 		statements = append(statements, s.putBack, drop)
 	}
 	if version := int(s.version); version > lastWithOwnGrants {
-		statements = append(statements, m.extendRights(version-1, version))
+		statements = append(statements, m.extendPrivileges(version-1, version))
 	}
 	if err := m.execute(ctx, tx, statements...); err != nil {
 		return fmt.Errorf("%s: %w", s.name, err)

@@ -68,8 +68,8 @@ func (i *install) ownedByOthers() []string {
 		) o (name, owner, home) where home = $1::text::regnamespace and owner <> $2::text::regrole order by name`, i.schema, i.owner)
 }
 
-// rights lists every right on the schema's objects, without the roles' random names.
-func (i *install) rights() []string {
+// privileges lists every privilege on the schema's objects, without the roles' random names.
+func (i *install) privileges() []string {
 	return testkit.Column[string](i.t, i.admin, `select replace(replace(name || ' ' || item, $1, 'owner'), $2, 'reader') from (
 		select relname::text, relacl, relnamespace from pg_class union all select proname::text, proacl, pronamespace from pg_proc
 		) o (name, acl, home), unnest(acl) item where home = $3::text::regnamespace order by 1`, i.owner, i.reader, i.schema)
@@ -135,9 +135,9 @@ func TestAnUpgradeByAnotherRoleEndsLikeTheOwners(t *testing.T) {
 			require.Empty(t, i.ownedByOthers(), by)
 			require.Equal(t, role, testkit.Scan[string](t, db, "select current_user"), "the connection keeps its role")
 			if by == "owner" {
-				want = i.rights()
+				want = i.privileges()
 			}
-			require.Equal(t, want, i.rights(), by)
+			require.Equal(t, want, i.privileges(), by)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestAnUpgradeInPublicLeavesTheTeamsObjectsAndBothRolesDefaults(t *testing.T
 	})
 }
 
-func TestMixedOwnersUpgradeAndFunctionsKeepTheRightsTheyNeed(t *testing.T) {
+func TestMixedOwnersUpgradeAndFunctionsKeepThePrivilegesTheyNeed(t *testing.T) {
 	t.Parallel()
 	inBothWays(t, func(t *testing.T, run migrate) {
 		i := newInstall(t, "millrace")
@@ -176,7 +176,7 @@ func TestMixedOwnersUpgradeAndFunctionsKeepTheRightsTheyNeed(t *testing.T) {
 		i.upgrade(run, i.admin, 37)
 		require.Contains(t, i.ownedByOthers(), "inbox_cursor")
 		require.NotContains(t, i.ownedByOthers(), "inbox_stuck")
-		testkit.Exec(t, i.admin, "select millrace.read_until('billing', 'orders')") // it reads inbox_cursor with its owner's rights
+		testkit.Exec(t, i.admin, "select millrace.read_until('billing', 'orders')") // it reads inbox_cursor with its owner's privileges
 	})
 }
 

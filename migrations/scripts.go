@@ -35,7 +35,7 @@ var scriptSQL string
 // The script is one transaction. It does nothing if the database has all its migrations. Otherwise it fails unless the database has
 // exactly that version. It waits up to 5 s for each table of the consumers, and then up to Config.LockWait for each other table.
 // Unlike Up, it does not try again, and keeps each lock until its last migration has ended. It has no part that undoes it. The added
-// objects get their owner and rights as with Up.
+// objects get their owner and privileges as with Up.
 func SQLFrom(config Config, version int) (string, error) {
 	m, err := newMigrator(nil, config)
 	switch {
@@ -61,13 +61,13 @@ func (m *migrator) after(version int) string {
 	var b strings.Builder
 	writeSteps(&b, m.scripts[version:])
 	steps := b.String()
-	rights := m.extendRights(version, len(m.scripts))
+	privileges := m.extendPrivileges(version, len(m.scripts))
 	if version == 0 {
-		return m.requireFreeNames(0) + createSchemaSQL + "\n" + versionTableSQL + steps + rights
+		return m.requireFreeNames(0) + createSchemaSQL + "\n" + versionTableSQL + steps + privileges
 	}
 	note, handOver := m.names().KeepOwner()
 	locks := locksOf(steps).take(max(consumersTimeout, m.config.LockWait), m.config.LockWait)
-	return m.requireFreeNames(version) + requireValidIndexes(steps) + note + locks + steps + handOver + rights
+	return m.requireFreeNames(version) + requireValidIndexes(steps) + note + locks + steps + handOver + privileges
 }
 
 //go:embed sql/create_schema.sql

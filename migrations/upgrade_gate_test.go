@@ -16,7 +16,7 @@ import (
 
 func TestUpgradeFromEachVersionKeepsEveryRow(t *testing.T) {
 	t.Parallel()
-	const firstPassingOn = 46 // before that migration, a role can still have the rights of lastGranted
+	const firstPassingOn = 46 // before that migration, a role can still have the privileges of lastGranted
 	for version := released; version <= newest; version++ {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {
 			t.Parallel()

@@ -16,8 +16,8 @@ import (
 const remembered = 35 * day
 
 var (
-	//go:embed sql/rights.sql
-	rightsSQL string
+	//go:embed sql/privileges.sql
+	privilegesSQL string
 	//go:embed sql/cleaner_record.sql
 	cleanerRecordSQL string
 	//go:embed sql/cleaners.sql
@@ -69,12 +69,12 @@ func duration(milliseconds int64) time.Duration {
 func (p *pass) introduce(ctx context.Context) error {
 	if p.config.Yield {
 		var tables string
-		if err := postgres.QueryRow(ctx, p.db, rightsSQL, p.config.Schema).Scan(&tables); err != nil {
-			return fmt.Errorf("rights: %w", err)
+		if err := postgres.QueryRow(ctx, p.db, privilegesSQL, p.config.Schema).Scan(&tables); err != nil {
+			return fmt.Errorf("privileges: %w", err)
 		}
 		if tables != "" {
-			return fmt.Errorf("nothing is deleted, because the role lacks the right to delete from %s: "+
-				`give it the rights of retention with "millrace migrate grants", or turn upkeep off and run retention elsewhere`, tables)
+			return fmt.Errorf("nothing is deleted, because the role lacks the privilege to delete from %s: "+
+				`give it the privileges of retention with "millrace migrate grants", or turn upkeep off and run retention elsewhere`, tables)
 		}
 	}
 	settings, err := json.Marshal(p.policy)

@@ -58,12 +58,12 @@ func TestACleanerThatWaitsForTheLeaseIsRecorded(t *testing.T) {
 	r.yields(retention.Config{}, "for Outbox")
 }
 
-func TestACleanerThatYieldsNeedsAllRightsOfRetention(t *testing.T) {
+func TestACleanerThatYieldsNeedsAllPrivilegesOfRetention(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.provable(5)
 	service := &rig{t, testkit.Open(t, "postgres", testkit.As(t, r.dsn, migrations.Consumer, migrations.Relay)), r.dsn}
-	service.yields(retention.Config{}, "lacks the right to delete from outbox, ")
+	service.yields(retention.Config{}, "lacks the privilege to delete from outbox, ")
 	service.db = testkit.Open(t, "postgres", testkit.As(t, r.dsn, migrations.Retention))
 	require.EqualValues(t, 5, service.clean(retention.Config{Yield: true}).Deleted["outbox"])
 	require.EqualValues(t, 5, service.clean(retention.Config{Yield: true}).Deleted["inbox"])

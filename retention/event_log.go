@@ -48,7 +48,7 @@ func (p *pass) aheadOfCursor(ctx context.Context, pair readPair, window bool) (s
 	return since, err
 }
 
-// cleanLog deletes the log rows whose events are all gone. On other brokers it runs no statement, and so needs no right.
+// cleanLog deletes the log rows whose events are all gone. On other brokers it runs no statement, and so needs no privilege.
 func (p *pass) cleanLog(ctx context.Context) error {
 	if p.log == (eventLog{}) || p.cuts.outbox == nil {
 		return nil

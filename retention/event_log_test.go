@@ -163,7 +163,7 @@ func (r *rig) cursor(consumer string, next int) {
 	r.exec("insert into millrace.inbox_cursor (consumer, topic, next) values ($1, 'orders', $2)", consumer, next)
 }
 
-// withRole returns the rig with only the rights of retention.
+// withRole returns the rig with only the privileges of retention.
 func (r *rig) withRole() *rig {
 	r.Helper()
 	dsn := testkit.As(r, r.dsn, migrations.Retention)

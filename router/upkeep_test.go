@@ -60,7 +60,7 @@ func TestUpkeepWithoutPrivilegesLogsWhyAndTheRelayWorks(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return testkit.Scan[bool](t, db, "select exists (select from millrace.outbox_receipt)") &&
 			slices.ContainsFunc(log.Captured()[watermill.ErrorLogLevel], func(m watermill.CapturedMessage) bool {
-				return strings.Contains(m.Err.Error(), "lacks the right")
+				return strings.Contains(m.Err.Error(), "lacks the privilege")
 			})
 	}, time.Minute, 10*time.Millisecond)
 }

@@ -18,7 +18,7 @@ import (
 func runShop(ctx context.Context, config pipeline.Config, shard string, orders int) (err error) {
 	address := os.Getenv("BILLING_DATABASE_URL")
 	if address == "" {
-		return errors.New("set BILLING_DATABASE_URL, with a role that has the rights of a peer")
+		return errors.New("set BILLING_DATABASE_URL, with a role that has the privileges of a peer")
 	}
 	billing, err := sql.Open("pgx", address)
 	if err != nil {

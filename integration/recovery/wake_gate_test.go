@@ -51,7 +51,7 @@ func (s *service) awaitDone(events int) {
 	require.Eventually(s.t, func() bool { return s.count("millrace.inbox where state = 'done'") >= events }, 3*time.Minute, 20*time.Millisecond)
 }
 
-// newConsumingService has processes with only a consumer's rights.
+// newConsumingService has processes with only a consumer's privileges.
 func newConsumingService(t *testing.T, broker pipeline.Broker) *service {
 	s := newService(t, broker)
 	s.dsn = testkit.As(t, s.dsn, migrations.Consumer, migrations.Writer)

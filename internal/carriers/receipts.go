@@ -88,7 +88,7 @@ func (c ReceiptsConfig) Validate() error {
 }
 
 // Receipts reads the topics while Debezium is the carrier, and writes a receipt for each event that has arrived. Run it in any number
-// of processes, with the rights of a relay. One of them works at a time, and counts as the relay that owns all shards. It continues
+// of processes, with the privileges of a relay. One of them works at a time, and counts as the relay that owns all shards. It continues
 // from the oldest event without a receipt, so it stores no offsets.
 //
 // It quarantines an event that is not in its topic although the slot has passed it, or is lost. Reconciliation reports that event as

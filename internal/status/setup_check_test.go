@@ -24,7 +24,7 @@ func fault(t *testing.T, db *sql.DB, uses setup.Uses) error {
 	return check.Fault()
 }
 
-func TestTheDocumentedRightsAreEnough(t *testing.T) {
+func TestTheDocumentedPrivilegesAreEnough(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, "revoke all on all functions in schema millrace from public")
@@ -136,7 +136,7 @@ func TestMissingObjectsAreSeenWithoutAVersion(t *testing.T) {
 	}
 }
 
-func TestMissingRightsOnPresenceAreLoggedOnceWithTheirGrantAndAreNoError(t *testing.T) {
+func TestMissingPrivilegesOnPresenceAreLoggedOnceWithTheirGrantAndAreNoError(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	role := testkit.Open(t, "pgx", testkit.As(t, dsn, migrations.Relay, migrations.Consumer))

@@ -1,4 +1,4 @@
-# The web console, behind the password in its secret. Its database role needs the rights of an operator.
+# The web console, behind the password in its secret. Its database role needs the privileges of an operator.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

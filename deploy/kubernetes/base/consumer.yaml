@@ -1,5 +1,5 @@
-# Replace the image with your own service; examples/service shows what it has to serve. Its database role needs the rights of a
-# consumer and a writer. With only those rights, set ConsumeOnly, UpkeepOff and a SessionTimeout of 10 s, as the example does.
+# Replace the image with your own service; examples/service shows what it has to serve. Its database role needs the privileges of a
+# consumer and a writer. With only those privileges, set ConsumeOnly, UpkeepOff and a SessionTimeout of 10 s, as the example does.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# One process is enough, because its replacement continues an interrupted run. Its database role needs the rights of reconcile.
+# One process is enough, because its replacement continues an interrupted run. Its database role needs the privileges of reconcile.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# Relays share the shards of the outbox. Their database role needs the rights of a relay.
+# Relays share the shards of the outbox. Their database role needs the privileges of a relay.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

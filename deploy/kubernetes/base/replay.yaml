@@ -1,4 +1,4 @@
-# Runs detached and abandoned replays. Its database role needs the rights of an operator.
+# Runs detached and abandoned replays. Its database role needs the privileges of an operator.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

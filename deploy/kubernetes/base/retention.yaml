@@ -1,4 +1,4 @@
-# Its database role needs the rights of retention. For retention.archive, mount a persistent volume.
+# Its database role needs the privileges of retention. For retention.archive, mount a persistent volume.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,7 +1,7 @@
 // Package audit reads what operators have done, with one entry for each thing that they did.
 //
 // The table has a row for each changed event, so that the event's own history is whole. List folds those rows. It needs the
-// operator's rights.
+// operator's privileges.
 //
 //	entries, err := audit.List(ctx, db, audit.Filter{Actor: "ann", Action: "replay"})
 package audit

@@ -45,7 +45,7 @@ const (
 	kafkaOrLog       // it needs cluster, unless PostgreSQL is the broker
 	logOnly          // it describes PostgreSQL as the broker
 	relayed          // it does not apply under Debezium
-	erasing          // Config.For has ForErasure; few roles should have those rights
+	erasing          // Config.For has ForErasure; few roles should have those privileges
 	ownLimit         // it may wait longer than Config.Timeout, and applies that limit to each of its steps
 )
 
@@ -80,13 +80,13 @@ func checks() []check {
 		{name: "schema.sequence", needs: database, examine: sequence(positions.checkNext)},
 		{name: "schema.moved", needs: database, examine: (*e).renewed},
 		{name: "schema.sequence_cache", needs: database, examine: sequence(positions.checkCache)},
-		{name: "rights.relay", needs: database, examine: rightsOf(ForRelay)},
-		{name: "rights.writer", needs: database, examine: rightsOf(ForWriter)},
-		{name: "rights.consumer", needs: database, examine: rightsOf(ForConsumer)},
-		{name: "rights.operator", needs: database, examine: rightsOf(ForOperator)},
-		{name: "rights.retention", needs: database, examine: rightsOf(ForRetention)},
-		{name: "rights.reconcile", needs: database, examine: rightsOf(ForReconcile)},
-		{name: "rights.erasure", needs: database | erasing, examine: rightsOf(ForErasure)},
+		{name: "rights.relay", needs: database, examine: privilegesOf(ForRelay)},
+		{name: "rights.writer", needs: database, examine: privilegesOf(ForWriter)},
+		{name: "rights.consumer", needs: database, examine: privilegesOf(ForConsumer)},
+		{name: "rights.operator", needs: database, examine: privilegesOf(ForOperator)},
+		{name: "rights.retention", needs: database, examine: privilegesOf(ForRetention)},
+		{name: "rights.reconcile", needs: database, examine: privilegesOf(ForReconcile)},
+		{name: "rights.erasure", needs: database | erasing, examine: privilegesOf(ForErasure)},
 		{name: "rights.anchor", needs: database, examine: (*e).anchor},
 		{name: "rights.public", needs: database, examine: (*e).publicFunctions},
 		{name: "rights.records", needs: database, examine: (*e).deadLetterRecords},

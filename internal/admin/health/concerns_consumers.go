@@ -156,7 +156,7 @@ func (e *examination) members(ctx context.Context) Result {
 	return ok("each consumer runs or is paused; consumers and their topics: %d", len(consumers))
 }
 
-// consumers needs only a relay's rights. After an error, some may be left out.
+// consumers needs only a relay's privileges. After an error, some may be left out.
 func (e *examination) consumers(ctx context.Context) ([]progress.Consumer, error) {
 	switch {
 	case e.Alone:

@@ -53,7 +53,7 @@ type Config struct {
 	// ListenElsewhere says that DirectURL is not the address of Services.DB.
 	ListenElsewhere bool
 
-	// For lists the Purposes of the connected role. A check fails if the role lacks a right that they need. The default is ForRelay.
+	// For lists the Purposes of the connected role. A check fails if the role lacks a privilege that they need. The default is ForRelay.
 	For []string
 
 	// Topics are checked in addition to the topics that the outbox has events for.

@@ -16,7 +16,7 @@ import (
 var deadSQL string
 
 // countDead counts the dead letters by consumer and topic, the largest group first. more says that it has stopped counting. It is
-// cheaper than inboxstore.Store.Groups, and a relay's rights suffice.
+// cheaper than inboxstore.Store.Groups, and a relay's privileges suffice.
 func countDead(ctx context.Context, db postgres.Querier, schema string) (groups []inboxstore.Group, more bool, err error) {
 	groups, err = postgres.Collect(ctx, db, func(g *inboxstore.Group) []any { return []any{&g.Consumer, &g.Topic, &g.Count, &g.Oldest, &more} },
 		postgres.Statement(deadSQL, schema), maxDead)

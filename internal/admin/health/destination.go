@@ -14,7 +14,7 @@ import (
 	"github.com/millrace-go/millrace/internal/transport/ask"
 )
 
-// stored returns the outbox's partitioner and cluster. Other checks report a database that is down, a pending migration and missing rights.
+// stored returns the outbox's partitioner and cluster. Other checks report a database that is down, a pending migration and missing privileges.
 func (e *examination) stored(ctx context.Context) (row destination.Row, known bool) {
 	if e.DB == nil {
 		return row, false

@@ -110,7 +110,7 @@ func TestTopicsThatMakeThemselvesAreWarnedOf(t *testing.T) {
 	}
 }
 
-func TestAUserWithoutRightsIsToldWhichOnes(t *testing.T) {
+func TestAUserWithoutPrivilegesIsToldWhichOnes(t *testing.T) {
 	t.Parallel()
 	c, p := cluster(t, kfake.SeedTopics(1, "orders"))
 	p.config.Topics = []string{"orders"}

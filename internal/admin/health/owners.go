@@ -24,18 +24,18 @@ func (e *examination) owners(ctx context.Context) Result {
 		}
 	}
 	if lacking := e.ownerLacks(ctx, strays); len(lacking) > 0 {
-		return failed("this role lacks rights that a service needs, such as %s: %s", lacking[0], remedy)
+		return failed("this role lacks privileges that a service needs, such as %s: %s", lacking[0], remedy)
 	}
 	return warning("a later migration or \"migrate grants\" can fail: %s", remedy)
 }
 
-// ownerLacks returns the rights on the strays that a service lacks, if it runs as the owner of the outbox and so has no grants.
+// ownerLacks returns the privileges on the strays that a service lacks, if it runs as the owner of the outbox and so has no grants.
 func (e *examination) ownerLacks(ctx context.Context, strays []objects.Stray) []string {
 	var runsAsOwner bool
 	if e.row(ctx, e.file("runs_as_owner"), e.config.Schema)(&runsAsOwner); !runsAsOwner {
 		return nil
 	}
-	var needed []privilege.Right
+	var needed []privilege.Privilege
 	for _, purpose := range []migrations.Purpose{migrations.Writer, migrations.Relay, migrations.Consumer, migrations.Retention, migrations.Reconcile} {
 		for _, right := range privilege.Of(purpose) {
 			object, _, _ := strings.Cut(right.Object, "(")

@@ -89,7 +89,7 @@ func (e *examination) peers(ctx context.Context) []Result {
 		there := &examination{DB: c.DB, config: Config{Schema: c.Schema}}
 		answers := []Result{
 			ok("version %d, which this program can read", c.Format).as("peer.format:" + c.Name),
-			there.peerRights(ctx).as("peer.rights:" + c.Name), peerClock(c).as("peer.clock:" + c.Name),
+			there.peerPrivileges(ctx).as("peer.rights:" + c.Name), peerClock(c).as("peer.clock:" + c.Name),
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -119,10 +119,10 @@ func (e *examination) peers(ctx context.Context) []Result {
 	return found
 }
 
-// peerRights checks the role on the tables that the peer's format has.
-func (e *examination) peerRights(ctx context.Context) Result {
+// peerPrivileges checks the role on the tables that the peer's format has.
+func (e *examination) peerPrivileges(ctx context.Context) Result {
 	tables := e.rows(ctx, reading.Column[string], peerTablesSQL, e.config.Schema)
-	needed := slices.DeleteFunc(privilege.Of(migrations.Peer), func(r privilege.Right) bool { return !slices.Contains(tables, r.Object) })
+	needed := slices.DeleteFunc(privilege.Of(migrations.Peer), func(r privilege.Privilege) bool { return !slices.Contains(tables, r.Object) })
 	lacking := e.gaps(ctx, needed).Names()
 	var superuser, owner bool
 	e.row(ctx, e.file("role"), e.config.Schema)(new(string), &superuser, &owner)
@@ -132,7 +132,7 @@ func (e *examination) peerRights(ctx context.Context) Result {
 	case superuser || owner:
 		return warning(`the role can change and drop the peer's tables: use one from "millrace migrate grants --peer ROLE"`)
 	}
-	return ok("the role has all peer rights")
+	return ok("the role has all peer privileges")
 }
 
 func peerClock(c *peers.Contact) Result {

@@ -105,7 +105,7 @@ func (e *examination) sequence(ctx context.Context) positions {
 func (p positions) checkNext() Result {
 	switch {
 	case !p.readable:
-		return skipped("this role may not look at %s: grant it SELECT; a relay cannot start without that right", p.name)
+		return skipped("this role may not look at %s: grant it SELECT; a relay cannot start without that privilege", p.name)
 	case p.last.Int64 < p.highest.Int64:
 		return failed("it would hand out %d again, the highest position is %d: %s", p.last.Int64+1, p.highest.Int64, postgres.RenewalStep(p.schema))
 	}

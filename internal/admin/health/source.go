@@ -29,7 +29,7 @@ const (
 //go:embed sql
 var files embed.FS
 
-// Source reads the facts of a verdict from PostgreSQL, with the operator's rights. The cost of each reading has a bound.
+// Source reads the facts of a verdict from PostgreSQL, with the operator's privileges. The cost of each reading has a bound.
 type Source struct {
 	db      *sql.DB
 	schema  string

@@ -127,7 +127,7 @@ func (e *examination) lagging(ctx context.Context) ([]progress.Consumer, error) 
 	return slices.DeleteFunc(consumers, func(c progress.Consumer) bool { return c.Lag() == 0 }), err
 }
 
-// backlogs returns the concerns of running consumers that stand still or are behind. It needs an operator's rights.
+// backlogs returns the concerns of running consumers that stand still or are behind. It needs an operator's privileges.
 func (e *examination) backlogs(ctx context.Context) ([]Concern, error) {
 	ctx, cancel := context.WithTimeout(ctx, e.config.Timeout/2)
 	defer cancel()

@@ -168,7 +168,7 @@ func TestACorrectionThatTheConsumerMustDecodeComesFromTheBroker(t *testing.T) {
 	handle(t, store, correction)
 }
 
-func TestAConsumerAndAnOperatorPlaceACorrectionWithTheirOwnRights(t *testing.T) {
+func TestAConsumerAndAnOperatorPlaceACorrectionWithTheirOwnPrivileges(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	as := func(purpose migrations.Purpose) *inboxstore.Store {

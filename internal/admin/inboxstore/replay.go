@@ -147,7 +147,7 @@ type OvertakenEvent struct {
 }
 
 // Overtaken returns the first 1000 overtaken events among those that a request would replay, and their total number. It reads the
-// versions from the outbox, so it needs an operator's rights and knows only events that are in this schema's outbox.
+// versions from the outbox, so it needs an operator's privileges and knows only events that are in this schema's outbox.
 func (s *Store) Overtaken(ctx context.Context, request admintype.ReplayRequest) (events []OvertakenEvent, total int, err error) {
 	events, err = postgres.Collect(ctx, s.db, func(e *OvertakenEvent) []any {
 		return []any{&e.Consumer, &e.EventID, &e.AggregateType, &e.AggregateID, &e.Version, &e.DoneVersion, &total}

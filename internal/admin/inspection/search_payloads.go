@@ -27,7 +27,7 @@ var (
 	payloadIDsSQL string
 )
 
-// mayReadPayloadsSQL reads no row. It fails for a role that lacks a right, wherever the search would begin.
+// mayReadPayloadsSQL reads no row. It fails for a role that lacks a privilege, wherever the search would begin.
 const mayReadPayloadsSQL = `select o.payload is null from {{schema}}.outbox o, {{schema}}.inbox i where i.payload is null limit 0`
 
 const microsecondsSQL = `select (extract(epoch from {{schema}}.clock()) * 1e6)::bigint`
@@ -67,7 +67,7 @@ func (q Query) inPayloads(ctx context.Context) (Found, error) {
 		return Found{}, err
 	}
 	w := q.walkFrom(at)
-	if err := q.search().checkPayloadRights(ctx); err != nil {
+	if err := q.search().checkPayloadPrivileges(ctx); err != nil {
 		return Found{}, err
 	}
 	if w.topics, err = q.search().ForeignTopics(ctx, q.Filter.Topic); err != nil {
@@ -90,7 +90,7 @@ func (q Query) inPayloads(ctx context.Context) (Found, error) {
 
 // Among returns those of the ids whose events contain the text. It uses only DB, Schema and Text.
 func (q Query) Among(ctx context.Context, ids []string) (matches []string, err error) {
-	if err := q.search().checkPayloadRights(ctx); err != nil {
+	if err := q.search().checkPayloadPrivileges(ctx); err != nil {
 		return nil, err
 	}
 	w := q.walkFrom(place{})
@@ -110,7 +110,7 @@ func (q Query) Among(ctx context.Context, ids []string) (matches []string, err e
 	return matches, nil
 }
 
-func (s Search) checkPayloadRights(ctx context.Context) error {
+func (s Search) checkPayloadPrivileges(ctx context.Context) error {
 	_, err := collect[bool](ctx, s, mayReadPayloadsSQL)
 	if postgres.State(err) == postgres.InsufficientPrivilege {
 		return fmt.Errorf("%w: %w", ErrPayloadsHidden, err)

@@ -4,7 +4,7 @@
 //	survey, err := peers.Begin(ctx, own, others, 5*time.Second)
 //	trace, err := survey.Follow(ctx, history)
 //
-// Its statements need only the rights of migrations.Peer, and work on a standby and on every released format. A peer that fails
+// Its statements need only the privileges of migrations.Peer, and work on a standby and on every released format. A peer that fails
 // is reported as unknown. It never fails the reading of the others.
 package peers
 

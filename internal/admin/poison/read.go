@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	//go:embed sql/rights.sql
-	rightsSQL string
+	//go:embed sql/privileges.sql
+	privilegesSQL string
 	//go:embed sql/copies.sql
 	copiesSQL string
 	//go:embed sql/results.sql
@@ -30,7 +30,7 @@ var (
 const derivedSQL = `select original, id_prefix from {{schema}}.outbox_copy where original = any($1::text[])`
 
 // Read returns those of the events that have poison copies, by event_id. It leaves out what the role may not read: without an
-// operator's rights, it finds no Results.
+// operator's privileges, it finds no Results.
 func Read(ctx context.Context, db postgres.Querier, schema string, ids ...string) (map[string]Event, error) {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !postgres.IsText(id) })
 	if len(ids) == 0 {
@@ -57,7 +57,7 @@ type reader struct {
 
 func newReader(ctx context.Context, db postgres.Querier, schema string) (*reader, error) {
 	r := &reader{db: db, schema: cmp.Or(schema, postgres.DefaultSchema), events: map[string]Event{}}
-	err := postgres.QueryRow(ctx, db, postgres.Statement(rightsSQL, r.schema)).Scan(&r.seesCopies, &r.seesDerived, &r.seesRefills)
+	err := postgres.QueryRow(ctx, db, postgres.Statement(privilegesSQL, r.schema)).Scan(&r.seesCopies, &r.seesDerived, &r.seesRefills)
 	return r, err
 }
 

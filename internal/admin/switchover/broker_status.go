@@ -39,7 +39,7 @@ type LogConsumer struct {
 	Forgotten      bool   `json:"forgotten"` // by an operator, so no event waits for it
 }
 
-// ReadBrokerStatus returns the broker of the outbox in a schema; "" is the default schema. It needs the rights of an operator.
+// ReadBrokerStatus returns the broker of the outbox in a schema; "" is the default schema. It needs the privileges of an operator.
 func ReadBrokerStatus(ctx context.Context, db *sql.DB, schema string) (BrokerStatus, error) {
 	schema = cmp.Or(schema, postgres.DefaultSchema)
 	if err := postgres.ValidateSchema(schema); err != nil {

@@ -23,7 +23,7 @@ var (
 // KeepOwner returns the SQL to run before and after statements that create objects, in the same transaction. It gives the added
 // objects to the owner. Both texts have the placeholder {{schema}}.
 //
-// The statements themselves run as the connected role. SET ROLE would make them fail wherever the owner has fewer rights.
+// The statements themselves run as the connected role. SET ROLE would make them fail wherever the owner has fewer privileges.
 func (n Names) KeepOwner() (before, after string) {
 	return n.fill(noteSQL), n.fill(handOverSQL)
 }
@@ -34,7 +34,7 @@ type Stray struct {
 	Role      string // its present owner, quoted if necessary
 	Owner     string // the owner of the outbox, quoted if necessary
 	Statement string // gives it to Owner
-	Breaks    string // a view or function that uses it with the rights of a role that has none; may be empty
+	Breaks    string // a view or function that uses it with the privileges of a role that has none; may be empty
 	Grant     string // must run before Statement; empty if Owner may create objects in the schema, or if a superuser asks
 }
 

@@ -30,7 +30,7 @@ func DescribePeer(err error) string {
 	case state == "3D000":
 		return "its server has no such database"
 	case state == InsufficientPrivilege:
-		return `the role lacks a right: run "millrace migrate grants --peer ROLE --apply" there`
+		return `the role lacks a privilege: run "millrace migrate grants --peer ROLE --apply" there`
 	case state == UndefinedSchema, state == UndefinedTable:
 		return "it has no tables of Millrace in that schema"
 	case state == CannotConnectNow, state == AdminShutdown, state == CrashShutdown:

@@ -1,6 +1,6 @@
 package privilege
 
-// Mark is the right on a column by which a migration recognises the roles of a purpose, also if their grants are written by hand.
+// Mark is the privilege on a column by which a migration recognises the roles of a purpose, also if their grants are written by hand.
 // No mark is on a function, because a dump without privileges lets every role call those.
 type Mark struct{ Purpose, Privilege, Table, Column string }
 

@@ -1,5 +1,5 @@
-// Package privilege lists the objects of the schema, and the rights that each purpose of a database role needs on them.
-// Package migrations grants these rights, and the checks at startup look for them.
+// Package privilege lists the objects of the schema, and the privileges that each purpose of a database role needs on them.
+// Package migrations grants these privileges, and the checks at startup look for them.
 package privilege
 
 import (
@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// The values of Right.Kind.
+// The values of Privilege.Kind.
 const (
 	Table    = "table" // or view
 	Sequence = "sequence"
 	Function = "function"
 )
 
-// Right is one privilege on one object of the schema.
-type Right struct {
+// Privilege is one permitted action on one object of the schema.
+type Privilege struct {
 	Kind      string   // Table, Sequence or Function
 	Object    string   // its name without the schema; a function's ends with its parentheses
 	Privilege string   // as GRANT spells it: "SELECT"
@@ -27,14 +27,14 @@ func Purposes[P ~string]() []P {
 	return []P{"writer", "relay", "consumer", "operator", "retention", "reconcile"}
 }
 
-// Of returns the rights that a migrations.Purpose needs. migrations.Grants gives exactly these, plus usage of the schema.
-func Of[P ~string](purpose P) []Right {
-	list := slices.Clone(rights[string(purpose)])
+// Of returns the privileges that a migrations.Purpose needs. migrations.Grants gives exactly these, plus usage of the schema.
+func Of[P ~string](purpose P) []Privilege {
+	list := slices.Clone(byPurpose[string(purpose)])
 	if len(list) == 0 {
 		return nil
 	}
 	if purpose == "erasure" {
-		list = slices.Concat(rights["operator"], list)
+		list = slices.Concat(byPurpose["operator"], list)
 	}
 	for _, function := range commonFunctions {
 		list = append(list, on(function, "EXECUTE")...)
@@ -43,7 +43,7 @@ func Of[P ~string](purpose P) []Right {
 }
 
 // on returns the privileges on one object. If columns are given, the privileges cover only those.
-func on(object, privileges string, columns ...string) []Right {
+func on(object, privileges string, columns ...string) []Privilege {
 	kind := Table
 	switch {
 	case strings.HasSuffix(object, ")"):
@@ -51,14 +51,14 @@ func on(object, privileges string, columns ...string) []Right {
 	case slices.Contains(Sequences, object):
 		kind = Sequence
 	}
-	var list []Right
+	var list []Privilege
 	for _, privilege := range strings.Fields(privileges) {
-		list = append(list, Right{kind, object, privilege, strings.Fields(strings.Join(columns, " "))})
+		list = append(list, Privilege{kind, object, privilege, strings.Fields(strings.Join(columns, " "))})
 	}
 	return list
 }
 
-// The objects of the schema that rights apply to.
+// The objects of the schema that privileges apply to.
 var (
 	Tables = []string{
 		"aggregate_version", "audit", "erased_event", "external_effect", "external_unknown", "inbox", "inbox_duplicate", "inbox_key", "inbox_offset", "inbox_suspect",
@@ -79,7 +79,7 @@ var (
 		"outbox_position_seq", "outbox_receipt_batch_id_seq", "outbox_timer_id_seq", "schema_version_id_seq", "ledger_run_number_seq",
 	}
 
-	// commonFunctions run with the caller's rights, or reveal no event. Every purpose gets them, because PUBLIC may lack its default.
+	// commonFunctions run with the caller's privileges, or reveal no event. Every purpose gets them, because PUBLIC may lack its default.
 	commonFunctions = []string{
 		"anchor()", "before_start(timestamptz, jsonb, timestamptz, integer, bigint)", "broker()", "broker_is_open()", "cancel_timer(text, text, text)",
 		"clock()", "conflicting_event(text, text, text, bigint, text, text)", "durable()", "edits_of(text)", "emptied()", "erased(text[])",
@@ -129,12 +129,12 @@ const (
 	replayTimes = "at action subject"
 )
 
-// rights is the only list of what each purpose may do, apart from commonFunctions. The database refuses everything else.
+// byPurpose is the only list of what each purpose may do, apart from commonFunctions. The database refuses everything else.
 //
-// Locking a row needs the right to update one of its columns. A role that only locks gets a harmless column: outbox.shard is
+// Locking a row needs the privilege to update one of its columns. A role that only locks gets a harmless column: outbox.shard is
 // generated or guarded by the trigger check_event, a constraint keeps ledger_control.one true, and inbox_key.since decides nothing.
 // Retention's inbox.consumer is the exception.
-var rights = map[string][]Right{
+var byPurpose = map[string][]Privilege{
 	"writer": slices.Concat(
 		on("outbox", "INSERT", "event_id topic kind aggregate_type aggregate_id aggregate_version event_type event_version tenant partition_key payload metadata deliver_at"),
 		// A writer reads these columns to name a conflict, and to check a commit whose answer was lost.
@@ -268,7 +268,7 @@ var rights = map[string][]Right{
 		on("audit", "SELECT"), on("audit", "INSERT", auditEntry),
 		on("schema_version", "SELECT"),
 	),
-	"erasure": slices.Concat( // in addition to the rights of Operator
+	"erasure": slices.Concat( // in addition to the privileges of Operator
 		on("erased_event", "SELECT"), on("erased_event", "INSERT", "event_id topic kafka_partition kafka_offset payload_hash"),
 		on("outbox", "UPDATE", "payload metadata"), on("outbox_discard", "SELECT"),
 		on("outbox_parked", "INSERT", "shard position event_id topic partition_key aggregate_type aggregate_id state blocks"),

@@ -168,7 +168,7 @@ func explain(err error) error {
 	case postgres.UndefinedTable, postgres.UndefinedSchema:
 		return fmt.Errorf(`run "millrace migrate up": %w`, err)
 	case postgres.InsufficientPrivilege:
-		return fmt.Errorf(`the role needs the rights of "millrace migrate grants --writer": %w`, err)
+		return fmt.Errorf(`the role needs the privileges of "millrace migrate grants --writer": %w`, err)
 	}
 	return err
 }

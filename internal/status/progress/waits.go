@@ -36,7 +36,7 @@ type Wait struct {
 // Late reports whether the wait needs a person.
 func (w Wait) Late() bool { return !w.Paused && (w.Oldest > TooOld || w.Overdue > TooLate) }
 
-// Waits lists the consumers and topics that have parked or blocked events, the longest wait first. A relay's rights suffice.
+// Waits lists the consumers and topics that have parked or blocked events, the longest wait first. A relay's privileges suffice.
 func Waits(ctx context.Context, db *sql.DB, schema string) ([]Wait, error) {
 	waits, err := postgres.CollectPlanned(ctx, db, postgres.ByIndex, func(w *Wait) []any {
 		return []any{&w.Consumer, &w.Topic, &w.Parked, &w.Blocked, &w.Oldest, &w.Overdue, &w.Paused}

@@ -22,19 +22,19 @@ import (
 const (
 	// interval is the time between two looks while something is missing, and the limit of one look.
 	interval = 2 * time.Second
-	// maxNamed is the most missing rights that an error names. A longer list would hide the remedy at the error's end.
+	// maxNamed is the most missing privileges that an error names. A longer list would hide the remedy at the error's end.
 	maxNamed = 5
 )
 
 var lines = outage.Lines{
 	Begins: "The process is not ready, because the database lacks a migration or a grant",
 	Lasts:  "The database still lacks a migration or a grant",
-	Ends:   "The database has the tables and rights that the process uses",
+	Ends:   "The database has the tables and privileges that the process uses",
 }
 
 var errHidden = errors.New("the role may not read pg_description, which has the version of the tables")
 
-// Check remembers and logs whether one process lacks a migration or a right. Fault reports only the gaps that stop its events.
+// Check remembers and logs whether one process lacks a migration or a privilege. Fault reports only the gaps that stop its events.
 // A Check is safe for concurrent use.
 type Check struct {
 	db     *sql.DB
@@ -94,13 +94,13 @@ func (c *Check) Passed() <-chan struct{} { return c.passed }
 // Ask renews Fault, with two statements on the catalogs. Its own error means that the database has not answered.
 func (c *Check) Ask(ctx context.Context, on postgres.Querier) error {
 	uses := c.uses()
-	g, err := Lacking(ctx, on, c.schema, uses.rights())
+	g, err := Lacking(ctx, on, c.schema, uses.privileges())
 	if err := c.UnlessRefused(err); err != nil {
 		return err
 	}
 	needed, spare := g.split(uses)
 	fault := uses.fault(needed)
-	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(needed.Rights, stopsRelay)})
+	c.found.Store(&finding{uses, fault, uses.Relay && g.installed && slices.ContainsFunc(needed.Privileges, stopsRelay)})
 	c.log.Note(c.logger, lines, fault)
 	if fault == nil {
 		c.logSpare(uses, spare, g.hidden)
@@ -125,7 +125,7 @@ func (c *Check) logSpare(uses Uses, spare Gaps, hidden bool) {
 	}
 }
 
-// UnlessRefused returns the error of a check, unless the role has no right to make that check. The first such refusal is logged.
+// UnlessRefused returns the error of a check, unless the role has no privilege to make that check. The first such refusal is logged.
 func (c *Check) UnlessRefused(err error) error {
 	if postgres.State(err) != postgres.InsufficientPrivilege {
 		return err
@@ -138,7 +138,7 @@ func (c *Check) logRefusal(err error) {
 	c.refused.Do(func() { c.logger.Error("The database refuses a check, so readiness and Health leave it out", err, nil) })
 }
 
-func stopsRelay(r privilege.Right) bool {
+func stopsRelay(r privilege.Privilege) bool {
 	return r.Kind == schemaKind || among(relayStart, r) && r.Privilege != "UPDATE"
 }
 
@@ -154,7 +154,7 @@ func (u Uses) fault(g Gaps) error {
 		return fmt.Errorf("schema %s: %w", g.schema, ErrOutdated)
 	case len(names) > 0:
 		if len(names) > maxNamed {
-			names = append(names[:maxNamed], fmt.Sprintf("and %d more rights", len(names)-maxNamed))
+			names = append(names[:maxNamed], fmt.Sprintf("and %d more privileges", len(names)-maxNamed))
 		}
 		return fmt.Errorf(`role %s lacks %s: as the owner of the tables, run "millrace migrate up". If no migration is pending, `+
 			`run "millrace migrate grants %s --apply", and add the role's other purposes`, g.role, strings.Join(names, ", "), strings.Join(flags, " "))
@@ -167,7 +167,7 @@ func (c *Check) look(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()
 	if err := c.Ask(ctx, c.db); err != nil {
-		c.logger.Debug("The tables and rights were not checked", watermill.LogFields{"error": err.Error()})
+		c.logger.Debug("The tables and privileges were not checked", watermill.LogFields{"error": err.Error()})
 	}
 }
 

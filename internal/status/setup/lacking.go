@@ -1,4 +1,4 @@
-// Package setup says whether a database has the tables, and a role the rights, that a process uses. A [Check] decides a process's
+// Package setup says whether a database has the tables, and a role the privileges, that a process uses. A [Check] decides a process's
 // readiness with that, and [Lacking] serves doctor.
 package setup
 
@@ -23,7 +23,7 @@ var (
 	lackingSQL string
 )
 
-// schemaKind is the Kind of the right to use the schema.
+// schemaKind is the Kind of the privilege to use the schema.
 const schemaKind = "schema"
 
 // oldestVersion is the newest migration of the previous release. A process is not ready on older tables. If it needs a later
@@ -33,30 +33,30 @@ const oldestVersion = 60
 // ErrOutdated means that the schema lacks a migration.
 var ErrOutdated = errors.New(`the tables are missing or outdated: run "millrace migrate up"`)
 
-// Gaps is what a role lacks of some rights.
+// Gaps is what a role lacks of some privileges.
 type Gaps struct {
-	Rights   []privilege.Right // each with only the lacking columns
-	Outdated bool              // some of their objects or columns do not exist
+	Privileges []privilege.Privilege // each with only the lacking columns
+	Outdated   bool                  // some of their objects or columns do not exist
 
 	schema, role string
 	installed    bool          // the schema has an outbox
 	version      sql.NullInt64 // null if a dump has left out the comments, or if they are hidden
 	hidden       bool          // the role may not read comments
-	absent       []bool        // for each of Rights: its object or a column does not exist
+	absent       []bool        // for each of Privileges: its object or a column does not exist
 }
 
-// Lacking returns the rights that the connected role does not have. If the role cannot use the schema, it returns only that right.
-func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []privilege.Right) (Gaps, error) {
+// Lacking returns the privileges that the connected role does not have. If the role cannot use the schema, it returns only that privilege.
+func Lacking(ctx context.Context, db postgres.Querier, schema string, wanted []privilege.Privilege) (Gaps, error) {
 	g, usable := Gaps{schema: schema}, false
 	if err := postgres.QueryRow(ctx, db, schemaSQL, schema).Scan(&g.role, &g.installed, &usable, &g.hidden, &g.version); err != nil {
 		return Gaps{}, err
 	}
 	if !g.installed || !usable {
-		g.add(privilege.Right{Kind: schemaKind, Privilege: "USAGE"}, !g.installed)
+		g.add(privilege.Privilege{Kind: schemaKind, Privilege: "USAGE"}, !g.installed)
 		return g, nil
 	}
 	var kinds, objects, privileges, columns []string
-	for _, r := range rights {
+	for _, r := range wanted {
 		kinds, objects, privileges = append(kinds, r.Kind), append(objects, r.Object), append(privileges, r.Privilege)
 		columns = append(columns, strings.Join(r.Columns, " "))
 	}
@@ -68,7 +68,7 @@ func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []p
 		if err := scan(&n, &lacking, &absent); err != nil {
 			return err
 		}
-		r := rights[n-1]
+		r := wanted[n-1]
 		r.Columns = strings.Fields(lacking)
 		g.add(r, absent)
 		return nil
@@ -76,15 +76,15 @@ func Lacking(ctx context.Context, db postgres.Querier, schema string, rights []p
 	return g, err
 }
 
-func (g *Gaps) add(r privilege.Right, absent bool) {
-	g.Rights, g.absent, g.Outdated = append(g.Rights, r), append(g.absent, absent), g.Outdated || absent
+func (g *Gaps) add(r privilege.Privilege, absent bool) {
+	g.Privileges, g.absent, g.Outdated = append(g.Privileges, r), append(g.absent, absent), g.Outdated || absent
 }
 
 // split returns the gaps that stop a process's events, and the others.
 func (g Gaps) split(u Uses) (needed, spare Gaps) {
 	needed = Gaps{schema: g.schema, role: g.role, Outdated: g.version.Valid && g.version.Int64 < oldestVersion}
 	spare = Gaps{schema: g.schema, role: g.role}
-	for i, r := range g.Rights {
+	for i, r := range g.Privileges {
 		if u.needs(r) {
 			needed.add(r, g.absent[i])
 		} else {
@@ -94,10 +94,10 @@ func (g Gaps) split(u Uses) (needed, spare Gaps) {
 	return needed, spare
 }
 
-// Names returns each lacking right as GRANT spells it.
+// Names returns each lacking privilege as GRANT spells it.
 func (g Gaps) Names() []string {
-	names := make([]string, len(g.Rights))
-	for i, r := range g.Rights {
+	names := make([]string, len(g.Privileges))
+	for i, r := range g.Privileges {
 		names[i] = fmt.Sprintf("%s on %s.%s", r.Privilege, postgres.Quote(g.schema), r.Object)
 		if r.Kind == schemaKind {
 			names[i] = r.Privilege + " on " + g.schema

@@ -18,7 +18,7 @@ type Uses struct {
 	Features
 }
 
-// Features says which parts of a consumer's rights the consumers of a process need.
+// Features says which parts of a consumer's privileges the consumers of a process need.
 type Features struct {
 	Routes bool // a consumer takes only some types of a topic
 	Calls  bool // a route is a handlers.Call
@@ -50,7 +50,7 @@ var (
 	relayStart = strings.Fields("outbox outbox_shard outbox_position_seq append_log broker")
 )
 
-func among(list []string, r privilege.Right) bool {
+func among(list []string, r privilege.Privilege) bool {
 	name, _, _ := strings.Cut(r.Object, "(")
 	return slices.Contains(list, name)
 }
@@ -66,11 +66,11 @@ func (u Uses) purposes() (list []migrations.Purpose) {
 	return list
 }
 
-// rights returns those rights of the purposes that concern the process, each once.
-func (u Uses) rights() (list []privilege.Right) {
+// privileges returns those privileges of the purposes that concern the process, each once.
+func (u Uses) privileges() (list []privilege.Privilege) {
 	for _, purpose := range u.purposes() {
 		for _, r := range privilege.Of(purpose) {
-			listed := slices.ContainsFunc(list, func(l privilege.Right) bool {
+			listed := slices.ContainsFunc(list, func(l privilege.Privilege) bool {
 				return l.Object == r.Object && l.Privilege == r.Privilege && slices.Equal(l.Columns, r.Columns)
 			})
 			if !listed && u.concerns(purpose, r) {
@@ -81,7 +81,7 @@ func (u Uses) rights() (list []privilege.Right) {
 	return list
 }
 
-func (u Uses) concerns(purpose migrations.Purpose, r privilege.Right) bool {
+func (u Uses) concerns(purpose migrations.Purpose, r privilege.Privilege) bool {
 	switch {
 	case among(ofOthers, r), r.Object == "schema_version":
 		return false
@@ -95,18 +95,18 @@ func (u Uses) concerns(purpose migrations.Purpose, r privilege.Right) bool {
 	return u.Offsets || !among(ofOffsets, r)
 }
 
-// needs reports whether the process's events stop without a right, which may name only some of its columns.
-func (u Uses) needs(r privilege.Right) bool {
+// needs reports whether the process's events stop without a privilege, which may name only some of its columns.
+func (u Uses) needs(r privilege.Privilege) bool {
 	return r.Kind == schemaKind || slices.ContainsFunc(u.purposes(), func(purpose migrations.Purpose) bool {
-		return u.concerns(purpose, r) && !u.spares(purpose, r) && slices.ContainsFunc(privilege.Of(purpose), func(own privilege.Right) bool {
+		return u.concerns(purpose, r) && !u.spares(purpose, r) && slices.ContainsFunc(privilege.Of(purpose), func(own privilege.Privilege) bool {
 			inOwn := func(column string) bool { return slices.Contains(own.Columns, column) }
 			return own.Object == r.Object && own.Privilege == r.Privilege && (len(own.Columns) == 0 || slices.ContainsFunc(r.Columns, inOwn))
 		})
 	})
 }
 
-// spares reports whether the events of a purpose flow without one of its rights.
-func (u Uses) spares(purpose migrations.Purpose, r privilege.Right) bool {
+// spares reports whether the events of a purpose flow without one of its privileges.
+func (u Uses) spares(purpose migrations.Purpose, r privilege.Privilege) bool {
 	switch {
 	case purpose == migrations.Relay:
 		return among(relaySpares, r) || among(relayReports, r) || slices.Equal(r.Columns, []string{"cluster_id"})

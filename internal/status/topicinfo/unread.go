@@ -14,7 +14,7 @@ import (
 )
 
 // UnreadSince returns the second in which a topic got the oldest record from the offsets in next on. It returns the zero time if
-// there is no such record. It searches with ListOffsets, because a cleaner may lack the right to read records.
+// there is no such record. It searches with ListOffsets, because a cleaner may lack the privilege to read records.
 func UnreadSince(ctx context.Context, client *kgo.Client, topic string, next map[int32]int64) (time.Time, error) {
 	admin := ask.Kafka(client)
 	unread, err := firstUnread(ctx, admin, topic, next)

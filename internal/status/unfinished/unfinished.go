@@ -39,7 +39,7 @@ type Timers struct {
 // Late reports whether a timer has been overdue for longer than a busy relay explains.
 func (t Timers) Late() bool { return t.OverdueFor > patience }
 
-// CountTimers counts up to most timers of each state, or with 0 all. A relay's rights suffice.
+// CountTimers counts up to most timers of each state, or with 0 all. A relay's privileges suffice.
 func CountTimers(ctx context.Context, db postgres.Querier, schema string, most int) (t Timers, err error) {
 	var overdue, refused float64
 	err = postgres.QueryRow(ctx, db, postgres.Statement(timersSQL, schema), most).Scan(&t.Waiting, &t.Overdue, &t.Refused, &overdue, &refused)
@@ -56,7 +56,7 @@ type Series struct {
 	OverdueFor       time.Duration
 }
 
-// CountSeries counts all series. A relay's rights suffice.
+// CountSeries counts all series. A relay's privileges suffice.
 func CountSeries(ctx context.Context, db postgres.Querier, schema string) (t Series, err error) {
 	var seconds int64
 	err = postgres.QueryRow(ctx, db, postgres.Statement(seriesSQL, schema), series.Patience.Seconds()).Scan(&t.Waiting, &t.Overdue, &seconds)
@@ -73,7 +73,7 @@ type Calls struct {
 	Calls    int64
 }
 
-// CountCalls returns the totals of up to limit consumers. A relay's rights suffice.
+// CountCalls returns the totals of up to limit consumers. A relay's privileges suffice.
 func CountCalls(ctx context.Context, db postgres.Querier, schema string, limit int) ([]Calls, error) {
 	totals, err := postgres.Collect(ctx, db, func(t *Calls) []any { return []any{&t.Consumer, &t.Calls} }, postgres.Statement(callsSQL, schema), limit)
 	if err != nil {

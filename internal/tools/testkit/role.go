@@ -24,7 +24,7 @@ func Role(t testing.TB, dsn string) string {
 	return name
 }
 
-// As creates a role with only the rights that the purposes need, and returns a DSN for that role.
+// As creates a role with only the privileges that the purposes need, and returns a DSN for that role.
 func As(t testing.TB, dsn string, purposes ...migrations.Purpose) string {
 	t.Helper()
 	name := Role(t, dsn)

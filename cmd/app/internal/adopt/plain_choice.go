@@ -90,7 +90,7 @@ func (j *job) chooseTables(ctx context.Context, c catalog) (all []choice, err er
 		}
 		topic := cmp.Or(imported.PlainTopic, strings.TrimPrefix(s.name, tablePrefix))
 		topics = append(topics, topic)
-		if j.leavesOut(topic) { // before any read, because this role may have no rights on the table
+		if j.leavesOut(topic) { // before any read, because this role may have no privileges on the table
 			all = append(all, choice{s, otherTable, notInOnly})
 			continue
 		}

@@ -50,7 +50,7 @@ func newConsume(a *app) *cobra.Command {
 		Long: `Prints the records of a topic as JSON lines, with decoded headers, in order for each partition. It joins no consumer
 group, so it does not affect your handlers. It runs until Ctrl-C, --max or --timeout.
 
-If PostgreSQL is the broker, it prints the sent events that the outbox still has. That needs the operator's rights.
+If PostgreSQL is the broker, it prints the sent events that the outbox still has. That needs the operator's privileges.
 
 Exit codes: 4 the timeout came before --max records, 5 no such topic.`,
 		Args: command.NoArgs,

@@ -35,11 +35,11 @@ func newDoctor(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check the installation and say what to fix",
-		Long: `Checks PostgreSQL, Kafka, topics, rights, clocks and the outbox, with the configuration that "millrace run" would use.
+		Long: `Checks PostgreSQL, Kafka, topics, privileges, clocks and the outbox, with the configuration that "millrace run" would use.
 Each check shows the effective value and what to do. The command wakes the relays once and changes nothing.
 
 It checks the topics of the newest events, and those that you name with --topic. Of each peer, it checks the
-connection, the format, the rights and the clock.
+connection, the format, the privileges and the clock.
 
 A check fails if events cannot be sent: for example, a topic is unavailable, an event is quarantined, or events wait and
 no relay is running. A check also fails if Kafka has no coordinator for a consumer's group. To rule out an election,

@@ -21,7 +21,7 @@ import (
 const resumeMigration = "Run the command again to continue."
 
 func newMigrate(a *app) *cobra.Command {
-	return command.Group("migrate", "Create or upgrade the tables, and grant rights",
+	return command.Group("migrate", "Create or upgrade the tables, and grant privileges",
 		newMigrateUp(a), newMigrateDown(a), newMigrateStatus(a), newMigrateSQL(a), newMigrateGrants(a))
 }
 
@@ -158,7 +158,7 @@ to 5 seconds for a table of the consumers, and up to --lock-wait for any other.`
 	return cmd
 }
 
-// migrateUp prints only one line if nothing was pending. Up still runs then, because it checks the shards and puts back rows and rights.
+// migrateUp prints only one line if nothing was pending. Up still runs then, because it checks the shards and puts back rows and privileges.
 func (a *app) migrateUp(cmd *cobra.Command, dryRun bool, shards command.Shards, wait lockWait) error {
 	a.Resume = resumeMigration
 	return a.WithDatabase(cmd, command.Need{Postgres: true}, func(ctx context.Context, db *sql.DB, c config.Config, _ *command.Services) error {
@@ -241,18 +241,18 @@ func newMigrateGrants(a *app) *cobra.Command {
 	roles := map[migrations.Purpose]*[]string{}
 	cmd := &cobra.Command{
 		Use:   "grants",
-		Short: "Print or apply the least rights that roles need",
+		Short: "Print or apply the least privileges that roles need",
 		Long: `Prints the GRANT statements for roles that you have created. Run them as the owner of the tables, or add --apply.
-Each role gets the rights for its purposes and loses all other rights on these tables. PUBLIC loses its rights too.
+Each role gets the privileges for its purposes and loses all other privileges on these tables. PUBLIC loses its privileges too.
 Name all purposes of a role in one call:
 
   millrace migrate grants --writer shop --consumer shop --relay relay --operator ann --operator replays --apply
 
-Migrations extend these rights. To check a role, connect as that role and run "millrace doctor --for PURPOSE".
+Migrations extend these privileges. To check a role, connect as that role and run "millrace doctor --for PURPOSE".
 
 --peer is a read-only role for another service. Alone with --apply, it also works before "migrate up".
 
-Exit codes: 5 no such role, 6 the role is a superuser or has the owner's rights, so grants cannot limit it.`,
+Exit codes: 5 no such role, 6 the role is a superuser or has the owner's privileges, so grants cannot limit it.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			report := grantsReport{Roles: migrations.Roles{}, DryRun: dryRun || !apply}

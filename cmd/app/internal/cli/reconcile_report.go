@@ -174,7 +174,7 @@ func inputRow(i ledger.InputReport) table.Row {
 		reconciliation.StateAwaiting: i.Awaiting, reconciliation.StateDead: i.Dead, reconciliation.StateParked: i.Parked, reconciliation.StateBlocked: i.Blocked,
 	})
 	if !i.Checked {
-		words = strings.TrimSpace(words + " (not compared with the topic: no stored offsets, or no right to read it)")
+		words = strings.TrimSpace(words + " (not compared with the topic: no stored offsets, or no privilege to read it)")
 	}
 	return table.Row{i.Consumer + " reads " + i.Topic, i.Passed + i.Awaiting, words}
 }

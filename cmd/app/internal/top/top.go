@@ -36,7 +36,7 @@ Rates cover about 5 seconds. "Written" also counts events that were rolled back.
 not be measured. On Kafka, consumers have a rate, lag and age only if you give its address.
 
 With --once or --json, or in a pipe, it prints one overview after one interval. With --output jsonl, it prints a line
-for each interval until you stop it. It needs the operator's rights and changes nothing.`,
+for each interval until you stop it. It needs the operator's privileges and changes nothing.`,
 		Args: command.NoArgs,
 		RunE: a.Run(func(cmd *cobra.Command, _ []string) error {
 			if interval < minInterval {

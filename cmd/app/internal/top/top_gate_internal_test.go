@@ -67,7 +67,7 @@ func TestTopShowsAnOperatorWhereEventsWait(t *testing.T) {
 func TestTopNamesAMissingRightAndAWrongInterval(t *testing.T) {
 	_, dsn := testkit.MigratedDatabase(t)
 	_, said := run(t, 1, testkit.As(t, dsn, migrations.Writer))
-	require.Contains(t, said, "lacks a right")
+	require.Contains(t, said, "lacks a privilege")
 	_, said = run(t, 2, dsn, "--interval", "0s")
 	require.Contains(t, said, "at least 100ms")
 }

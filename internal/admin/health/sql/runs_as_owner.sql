@@ -1,4 +1,4 @@
--- Reports whether services must run with the rights of the outbox's owner, as this role does. That is so if no other role was granted
+-- Reports whether services must run with the privileges of the outbox's owner, as this role does. That is so if no other role was granted
 -- INSERT on the outbox or the inbox. $1 schema. One row, from the catalogs.
 with writable as (
   select c.* from pg_class c where c.relnamespace = to_regnamespace(quote_ident($1)) and c.relname in ('outbox', 'inbox')

@@ -21,8 +21,8 @@ begin
 {{objects}})
     select * from object
      where owner in (me, heir) and id <> all(earlier) -- a migration may have chosen the heir itself
-       -- A view or a security definer function works with its owner's rights. It would fail if the heir could not use an earlier object.
-       and not (lends_rights and exists (
+       -- A view or a security definer function works with its owner's privileges. It would fail if the heir could not use an earlier object.
+       and not (lends_privileges and exists (
              select from object o
               where o.id = any(earlier) and not pg_has_role(heir, o.owner, 'usage')
                 and case o.kind when 'function' then not has_function_privilege(heir, o.id, 'execute') else true end))

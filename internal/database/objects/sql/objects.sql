@@ -4,7 +4,7 @@ with relation as (
    where relnamespace = to_regnamespace('{{schema}}') and relkind in ('r', 'p', 'v', 'S')
      and (relname = any('{{{relations}}}') or relname ~ '^kept_[0-9]+_')
 )
-select oid as id, relname::text as name, relowner as owner, relkind = 'v' as lends_rights, false as follows_table,
+select oid as id, relname::text as name, relowner as owner, relkind = 'v' as lends_privileges, false as follows_table,
        case relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end as kind,
        (pg_identify_object('pg_class'::regclass, oid, 0)).identity
   from relation

@@ -1,6 +1,6 @@
--- Lists the rights that the connected role lacks in the schema $1. The other parameters are parallel arrays: $2 kinds (table,
--- function or sequence), $3 names, $4 rights, $5 columns separated by spaces ('' for the whole table).
--- Rows: the right's number from 1, the lacking columns, and whether the object or a column does not exist. The role must be able
+-- Lists the privileges that the connected role lacks in the schema $1. The other parameters are parallel arrays: $2 kinds (table,
+-- function or sequence), $3 names, $4 privileges, $5 columns separated by spaces ('' for the whole table).
+-- Rows: the privilege's number from 1, the lacking columns, and whether the object or a column does not exist. The role must be able
 -- to use the schema. It reads only the catalogs, so it waits for no table.
 select r.n, coalesce(c.lacking, ''), o.id is null or c.absent is true
   from unnest($2::text[], $3::text[], $4::text[], $5::text[]) with ordinality r(kind, object, privilege, columns, n)

@@ -63,7 +63,7 @@ begin
 end
 $$;
 
--- It runs with its owner's rights, so the old writers need no grant. A row that it cannot read stays in the old table.
+-- It runs with its owner's privileges, so the old writers need no grant. A row that it cannot read stays in the old table.
 create or replace function {{schema}}.adopt_redirect() returns trigger
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// lastWithoutRights is the last version whose upgrade needs the statements of Grants.
-	lastWithoutRights = 42
-	// lastWithOwnGrants is the last migration that gives named roles their rights itself. PUBLIC and the owner get none from it.
+	// lastWithoutPrivileges is the last version whose upgrade needs the statements of Grants.
+	lastWithoutPrivileges = 42
+	// lastWithOwnGrants is the last migration that gives named roles their privileges itself. PUBLIC and the owner get none from it.
 	lastWithOwnGrants = 60
 )
 
-//go:embed sql/extend_rights.sql
-var extendRightsSQL string
+//go:embed sql/extend_privileges.sql
+var extendPrivilegesSQL string
 
-// extendRights returns the SQL that follows the migrations between two versions, and gives the rights on what they have added.
+// extendPrivileges returns the SQL that follows the migrations between two versions, and gives the privileges on what they have added.
 //
 // It also gives PUBLIC and the owner what they lack from earlier migrations. A named role gets a right only once, so that an
 // administrator can revoke it.
-func (m *migrator) extendRights(from, to int) string {
-	all := addedBy(m.scripts[lastWithoutRights:to])
+func (m *migrator) extendPrivileges(from, to int) string {
+	all := addedBy(m.scripts[lastWithoutPrivileges:to])
 	recent := addedBy(m.scripts[min(max(from, lastWithOwnGrants), to):to])
 	var marks, rows []string
 	for _, mark := range privilege.Marks {
@@ -46,7 +46,7 @@ func (m *migrator) extendRights(from, to int) string {
 	}
 	return strings.NewReplacer("{{marks}}", strings.Join(marks, ", "), "{{added}}", strings.Join(rows, ",\n          "),
 		"{{tables}}", strings.Join(privilege.Tables, ";"), "{{sequences}}", strings.Join(privilege.Sequences, ";"),
-		"{{functions}}", strings.Join(privilege.Functions, ";")).Replace(extendRightsSQL)
+		"{{functions}}", strings.Join(privilege.Functions, ";")).Replace(extendPrivilegesSQL)
 }
 
 // additions are names of objects, without a function's arguments, and of columns, as table.column.
@@ -60,7 +60,7 @@ var (
 
 func addedBy(scripts []script) additions {
 	statements := comment.ReplaceAllString(upStatements(scripts), "")
-	created := objects.CreatedBy(strings.ReplaceAll(statements, "create or replace ", "")) // a replaced object keeps its rights
+	created := objects.CreatedBy(strings.ReplaceAll(statements, "create or replace ", "")) // a replaced object keeps its privileges
 	added := slices.Concat(created.Relations, created.Functions)
 	for _, altered := range alterTable.FindAllStringSubmatch(statements, -1) {
 		for _, column := range objects.Find(addedColumn, altered[2]) {

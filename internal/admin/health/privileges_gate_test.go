@@ -17,8 +17,8 @@ func TestWithoutTheAnchorsFunctionsARelayFails(t *testing.T) {
 	role := p.role(health.ForRelay)
 	before := p.examine()
 	p.execute("revoke execute on function pg_control_system() from public")
-	require.Equal(t, health.OK, p.examine()["rights.anchor"].Status, "the anchor has its owner's rights")
-	require.NotContains(t, before["rights.anchor"].Detail, "all relay rights", "a writer has this right too")
+	require.Equal(t, health.OK, p.examine()["rights.anchor"].Status, "the anchor has its owner's privileges")
+	require.NotContains(t, before["rights.anchor"].Detail, "all relay privileges", "a writer has this privilege too")
 	p.execute("revoke execute on function millrace.anchor() from public, " + role)
 	p.becomes(before, map[string]health.Status{"rights.anchor": health.Failed, "rights.relay": health.Failed})
 	require.Contains(t, p.examine()["rights.anchor"].Detail, "anchor()")
@@ -74,7 +74,7 @@ func advice(t *testing.T, check health.Result) string {
 	return statements
 }
 
-func TestMissingRightsOnPresenceAreAWarningWhoseAdviceWorks(t *testing.T) {
+func TestMissingPrivilegesOnPresenceAreAWarningWhoseAdviceWorks(t *testing.T) {
 	t.Parallel()
 	p := newPatient(t)
 	for _, purpose := range []string{health.ForRelay, health.ForConsumer} {
@@ -87,6 +87,6 @@ func TestMissingRightsOnPresenceAreAWarningWhoseAdviceWorks(t *testing.T) {
 		p.becomes(before, map[string]health.Status{})
 
 		p.execute("revoke all on millrace.process_presence, millrace.outbox_relay, millrace.inbox from " + role)
-		require.Equal(t, health.Failed, p.examine()[name].Status, "other rights are still required")
+		require.Equal(t, health.Failed, p.examine()[name].Status, "other privileges are still required")
 	}
 }

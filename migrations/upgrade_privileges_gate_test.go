@@ -30,7 +30,7 @@ func TestAnUpgradeNeedsNoGrants(t *testing.T) {
 	requireGranted(t, db, roles)
 }
 
-// grantAsBefore makes a role for each purpose, with the rights that it had at version lastGranted.
+// grantAsBefore makes a role for each purpose, with the privileges that it had at version lastGranted.
 func grantAsBefore(t *testing.T, db *sql.DB, dsn string) migrations.Roles {
 	t.Helper()
 	roles, grants := migrations.Roles{}, readText(t, "testdata/grants_42.sql")
@@ -42,7 +42,7 @@ func grantAsBefore(t *testing.T, db *sql.DB, dsn string) migrations.Roles {
 	return roles
 }
 
-// requireGranted requires that today's grants would neither add nor remove a right. An upgrade leaves the rights to write
+// requireGranted requires that today's grants would neither add nor remove a privilege. An upgrade leaves the privileges to write
 // publish_run and publish_number, which nothing uses.
 func requireGranted(t *testing.T, db *sql.DB, roles migrations.Roles) {
 	t.Helper()

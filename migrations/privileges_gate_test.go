@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// lacks names the rights of these purposes that the role of db does not have.
+// lacks names the privileges of these purposes that the role of db does not have.
 func lacks(t *testing.T, db *sql.DB, purposes ...migrations.Purpose) (names []string) {
 	t.Helper()
 	for _, purpose := range purposes {
@@ -26,7 +26,7 @@ func lacks(t *testing.T, db *sql.DB, purposes ...migrations.Purpose) (names []st
 	return names
 }
 
-func TestPublicAndAnOwnerWithoutCreateGetTheRightsOnAddedObjects(t *testing.T) {
+func TestPublicAndAnOwnerWithoutCreateGetThePrivilegesOnAddedObjects(t *testing.T) {
 	t.Parallel()
 	all := append(privilege.Purposes[migrations.Purpose](), migrations.Erasure, migrations.Peer)
 	prepare := func(t *testing.T) *install {
@@ -58,7 +58,7 @@ func TestPublicAndAnOwnerWithoutCreateGetTheRightsOnAddedObjects(t *testing.T) {
 	})
 }
 
-func TestPublicGetsOnlyTheRightsOfItsPurposes(t *testing.T) {
+func TestPublicGetsOnlyThePrivilegesOfItsPurposes(t *testing.T) {
 	t.Parallel()
 	const added = `select concat_ws(' ', privilege_type, name) from (
 		select relname::text, relacl from pg_class where relnamespace = 'millrace'::regnamespace
@@ -83,14 +83,14 @@ func TestUpWithoutAMigrationLeavesARevokedRightAndWorksForALimitedRole(t *testin
 	grants, err := migrations.Grants(migrations.Config{}, migrations.Roles{migrations.Relay: {i.reader}})
 	require.NoError(t, err)
 	i.exec(grants + "revoke all on SCHEMA.process_presence from READER")
-	before := i.rights()
+	before := i.privileges()
 	i.upgrade(byUp(t), i.as(i.owner), newest)
-	require.Equal(t, before, i.rights())
+	require.Equal(t, before, i.privileges())
 
 	i.exec("grant insert on SCHEMA.outbox to public")
-	before = i.rights()
+	before = i.privileges()
 	i.upgrade(byUp(t), i.as(i.reader), newest)
-	require.Equal(t, before, i.rights())
+	require.Equal(t, before, i.privileges())
 
 	i.exec("revoke usage on language plpgsql from public")
 	i.upgrade(byUp(t), i.as(i.owner), newest)
@@ -109,13 +109,13 @@ func TestAMigrationNeedsNoGrantsOfItsOwn(t *testing.T) {
 	testkit.Exec(t, db, "revoke all on millrace.outbox_kafka, millrace.inbox_stuck"+from+"revoke all on function millrace.read_recent"+from+
 		"revoke all (claimed_by, handled_before) on millrace.inbox"+from)
 
-	rights, err := migrations.ExtendRights(`create table {{schema}}.outbox_kafka ();
+	privileges, err := migrations.ExtendPrivileges(`create table {{schema}}.outbox_kafka ();
 create table {{schema}}.inbox_stuck ();
 create function {{schema}}.read_recent();
 alter table {{schema}}.inbox
   add column claimed_by uuid, -- a comment; with a semicolon
   add column handled_before timestamptz;`)
 	require.NoError(t, err)
-	testkit.Exec(t, db, rights)
+	testkit.Exec(t, db, privileges)
 	requireGranted(t, db, roles)
 }

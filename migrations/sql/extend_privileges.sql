@@ -1,4 +1,4 @@
--- Gives the rights on added objects, so that an upgrade needs no grants. It leaves out what does not exist yet, and what the
+-- Gives the privileges on added objects, so that an upgrade needs no grants. It leaves out what does not exist yet, and what the
 -- connected role does not own. Nobody may pass a right on.
 do $$
 declare
@@ -14,7 +14,7 @@ begin
              lateral (values (c.relacl), (a.attacl)) acls (acl), aclexplode(acl) g
        where g.privilege_type = m.privilege
     ), wanted (grantee, kind, object, privilege, part) as (
-      -- A role that has the mark of a purpose gets that purpose's added rights. Without "named", only PUBLIC does.
+      -- A role that has the mark of a purpose gets that purpose's added privileges. Without "named", only PUBLIC does.
       select h.grantee, n.kind, n.object, n.privilege, n.part
         from (values
           {{added}}

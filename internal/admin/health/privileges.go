@@ -15,11 +15,11 @@ import (
 	"github.com/millrace-go/millrace/migrations"
 )
 
-// anchorFunctions has only anchor(), which calls other functions with the rights of its owner.
-var anchorFunctions = []privilege.Right{{Kind: privilege.Function, Object: "anchor()", Privilege: "EXECUTE"}}
+// anchorFunctions has only anchor(), which calls other functions with the privileges of its owner.
+var anchorFunctions = []privilege.Privilege{{Kind: privilege.Function, Object: "anchor()", Privilege: "EXECUTE"}}
 
-// rightsOf checks that the role has the rights of a purpose.
-func rightsOf(purpose string) examiner {
+// privilegesOf checks that the role has the privileges of a purpose.
+func privilegesOf(purpose string) examiner {
 	return func(e *examination, ctx context.Context) Result {
 		gaps := e.gaps(ctx, privilege.Of(purpose))
 		r := e.purpose(purpose, gaps.Names())
@@ -39,11 +39,11 @@ func (e *examination) anchor(ctx context.Context) Result {
 
 // deadLetterRecords checks that a consumer's role can write the record of a dead letter to the outbox.
 func (e *examination) deadLetterRecords(ctx context.Context) Result {
-	if gaps := e.gaps(ctx, privilege.Of(ForConsumer)); len(gaps.Rights) > 0 && !gaps.OnlyPresence() && !slices.Contains(e.config.For, ForConsumer) {
+	if gaps := e.gaps(ctx, privilege.Of(ForConsumer)); len(gaps.Privileges) > 0 && !gaps.OnlyPresence() && !slices.Contains(e.config.For, ForConsumer) {
 		return ok("this role is no consumer, so it publishes no records of dead letters")
 	}
-	publishing := slices.DeleteFunc(privilege.Of(migrations.Writer), func(r privilege.Right) bool { return r.Object != "outbox" })
-	if len(e.gaps(ctx, publishing).Rights) > 0 {
+	publishing := slices.DeleteFunc(privilege.Of(migrations.Writer), func(r privilege.Privilege) bool { return r.Object != "outbox" })
+	if len(e.gaps(ctx, publishing).Privileges) > 0 {
 		return warning(`this role may not publish, so its dead letters get no record in their topic: ` +
 			`add --writer to its "millrace migrate grants", unless its programs set NoDeadLetterRecords`)
 	}
@@ -59,13 +59,13 @@ func (e *examination) publicFunctions(ctx context.Context) Result {
 	common := privilege.Of(migrations.Writer)
 	for _, purpose := range privilege.Purposes[migrations.Purpose]() {
 		for _, r := range privilege.Of(purpose) {
-			if r.Kind == privilege.Function && !slices.ContainsFunc(common, func(c privilege.Right) bool { return c.Object == r.Object }) {
+			if r.Kind == privilege.Function && !slices.ContainsFunc(common, func(c privilege.Privilege) bool { return c.Object == r.Object }) {
 				private = append(private, r.Object)
 			}
 		}
 	}
 	if open := e.rows(ctx, reading.Column[string], publicSQL, postgres.Quote(e.config.Schema), pq.Array(private)); len(open) > 0 {
-		return warning(`every role may call %s with the owner's rights, and so read payloads or change events: a dump without privileges does that; `+
+		return warning(`every role may call %s with the owner's privileges, and so read payloads or change events: a dump without privileges does that; `+
 			`as the owner of the tables, run "millrace migrate grants" with your roles and --apply`, strings.Join(open, ", "))
 	}
 	return ok("only the roles that need them may call the functions that read payloads or change events")
@@ -75,17 +75,17 @@ func (e *examination) purpose(purpose string, lacking []string) Result {
 	missing := strings.Join(lacking, ", ")
 	switch {
 	case len(lacking) == 0:
-		return ok("this role has all %s rights", purpose)
+		return ok("this role has all %s privileges", purpose)
 	case slices.Contains(e.config.For, purpose):
 		return failed(`this role lacks %s: as the owner of the tables, run "millrace migrate grants --%s ROLE". `+
 			`If the role has another purpose, name it with --for`, missing, purpose)
 	}
-	return ok("this role lacks %s, which only the %s role needs; add --for %s to require these rights", missing, purpose, purpose)
+	return ok("this role lacks %s, which only the %s role needs; add --for %s to require these privileges", missing, purpose, purpose)
 }
 
-// gaps returns the rights that the connected role does not have.
-func (e *examination) gaps(ctx context.Context, rights []privilege.Right) setup.Gaps {
-	gaps := e.take(setup.Lacking(ctx, e.DB, e.config.Schema, rights))
+// gaps returns the privileges that the connected role does not have.
+func (e *examination) gaps(ctx context.Context, privileges []privilege.Privilege) setup.Gaps {
+	gaps := e.take(setup.Lacking(ctx, e.DB, e.config.Schema, privileges))
 	if gaps.Outdated {
 		e.err = cmp.Or(e.err, setup.ErrOutdated)
 	}
