@@ -208,7 +208,7 @@ type RepairEvent struct {
 // with the context's error. The next call, in any process, sends the rest. After a crash, only the event in flight may be sent twice.
 // Repair skips events that were resent after the run's watermark, so an extra call sends nothing.
 //
-// Repair also skips events that could take effect twice, because their inbox rows may be deleted before the copy arrives. It asks
+// Repair also skips events that could take effect twice, because their inbox rows may be deleted before the duplicate arrives. It asks
 // this database and Config.Ledger.Peers. For other services it assumes the dedup window of this database's cleaners, 14 days by
 // default. It skips the events that have used up about 95 % of that window. Name them in RepairRequest.EventIDs to send them anyway.
 //

@@ -146,7 +146,7 @@ type answer struct {
 }
 
 // publish returns the event's receipt. The publisher may try only while the lease lasts, because another process may then continue the
-// repair, and a late copy would follow that process's newer events. If the lease ends before the first try, publish renews it and
+// repair, and a late duplicate would follow that process's newer events. If the lease ends before the first try, publish renews it and
 // tries once more.
 func (r *repairRun) publish(ctx context.Context, record outbox.Record) (event.Receipt, error) {
 	result, leaseEnded := r.publishUnderLease(ctx, record)

@@ -19,15 +19,15 @@ import (
 	"github.com/millrace-go/millrace/pipeline"
 )
 
-// Two members of a group handle copies of one event at the same moment, from two partitions. One member waits for the
+// Two members of a group handle duplicates of one event at the same moment, from two partitions. One member waits for the
 // other in the database and then finds a duplicate. This costs no attempt.
-func TestTwoCopiesAtTheSameInstantActOnce(t *testing.T) {
+func TestTwoDuplicatesAtTheSameInstantActOnce(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t, 2)
 	consumer := s.name("projection")
 	const pairs = 200
 	var handled, arrived counter
-	both := map[string]chan struct{}{} // closed when both copies are in the hands of their members
+	both := map[string]chan struct{}{} // closed when both records are in the hands of their members
 	messages, ids := orderEvents(pairs)
 	for _, id := range ids {
 		both[id] = make(chan struct{})

@@ -150,12 +150,12 @@ func TestStaleRelayChangesNothing(t *testing.T) {
 	require.Len(testkit.Promise(t), s.column("select event_id from millrace.outbox_receipt join millrace.outbox using (shard, position)"), len(ids))
 	require.Zero(t, f.Stats().Fenced, "the new owner was not disturbed")
 
-	copies := map[string]int{}
+	arrivals := map[string]int{}
 	for _, id := range s.wire() {
-		copies[id]++
+		arrivals[id]++
 	}
-	require.Len(testkit.Promise(t), copies, len(ids), "nothing lost")
-	for id, n := range copies {
+	require.Len(testkit.Promise(t), arrivals, len(ids), "nothing lost")
+	for id, n := range arrivals {
 		require.LessOrEqual(t, n, 2, fmt.Sprint(id))
 	}
 }

@@ -1,4 +1,4 @@
-// Package lab checks whether events were lost, invented, doubled or reordered. Its checker does not rely on Millrace's own
+// Package lab checks whether events were lost, invented, duplicated or reordered. Its checker does not rely on Millrace's own
 // counts. [Faults] injects repeatable faults into a handler, a subscriber or a publisher.
 //
 // A [History] is recorded independently of the code under test. It holds your own tables, the whole topics and the injected

@@ -215,7 +215,7 @@ const (
 	DuplicatedEffect Kind = "duplicated effect"
 	// WrongBalance means that a balance differs from the sum of the distinct events that took effect.
 	WrongBalance Kind = "wrong balance"
-	// ReorderedOnWire means that an aggregate is on two partitions of a topic, or that its first copies are not in version order.
+	// ReorderedOnWire means that an aggregate is on two partitions of a topic, or that its first arrivals are not in version order.
 	// It is also reported for a scheduled event that was sent too early. A late duplicate is allowed.
 	ReorderedOnWire Kind = "reordered on the wire"
 	// ReorderedInEffect means that an aggregate's first effects are not in version order, or that a version took effect while an
@@ -225,6 +225,6 @@ const (
 	Unfenced Kind = "unfenced"
 	// Stuck means that work is unfinished although nothing is running.
 	Stuck Kind = "stuck"
-	// UnexplainedDuplicate means that an event is on its topic twice, with no fault or takeover between the copies.
+	// UnexplainedDuplicate means that an event is on its topic twice, with no fault or takeover between the arrivals.
 	UnexplainedDuplicate Kind = "unexplained duplicate"
 )

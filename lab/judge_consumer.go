@@ -179,7 +179,7 @@ func causesOf(h History) causes {
 	return c
 }
 
-// between says whether a fault, or its aftermath, overlaps the time between two copies.
+// between says whether a fault, or its aftermath, overlaps the time between two arrivals.
 func (c causes) between(first, second time.Time) bool {
 	if second.Before(first) {
 		first, second = second, first

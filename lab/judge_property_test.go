@@ -57,7 +57,7 @@ func drawHistory(t *rapid.T) lab.History {
 	return h
 }
 
-// drawWire sends the events in order, with copies after faults. Some are quarantined, and some of those sent late.
+// drawWire sends the events in order, with duplicates after faults. Some are quarantined, and some of those sent late.
 func drawWire(t *rapid.T, h *lab.History) {
 	now := begin
 	var sent, late []lab.Committed
@@ -178,7 +178,7 @@ var damages = map[string]func(*rapid.T, *lab.History) bool{
 			h.Records = append(h.Records, r)
 		})
 	},
-	"copies long after the last fault": func(t *rapid.T, h *lab.History) bool {
+	"duplicates long after the last fault": func(t *rapid.T, h *lab.History) bool {
 		return pick(t, h.Records, nil, func(r lab.Record) {
 			for n := range 2 {
 				r.Offset, r.Time = int64(1000+n), begin.Add(time.Hour+time.Duration(n)*time.Second)

@@ -56,7 +56,7 @@ var forgeries = []struct {
 		h.DeadLetters = append(h.DeadLetters, lab.DeadLetter{Consumer: stock, EventID: "never"})
 	}},
 
-	{"a copy with another payload", lab.Fork, func(h *lab.History) { h.Records[3].PayloadHash = sha256.Sum256([]byte("other")) }},
+	{"a duplicate with another payload", lab.Fork, func(h *lab.History) { h.Records[3].PayloadHash = sha256.Sum256([]byte("other")) }},
 	{"a payload that was never committed", lab.Fork, func(h *lab.History) {
 		h.Records[len(h.Records)-1].PayloadHash = sha256.Sum256([]byte("other"))
 	}},
@@ -155,11 +155,11 @@ var forgeries = []struct {
 	{"a consumer that lags", lab.Stuck, func(h *lab.History) { h.Offsets[0].End++ }},
 	{"a consumer that never committed", lab.Stuck, func(h *lab.History) { h.Offsets[0].Committed = -1 }},
 
-	{"a copy out of nowhere", lab.UnexplainedDuplicate, func(h *lab.History) { h.Faults = nil }},
-	{"a copy before the fault", lab.UnexplainedDuplicate, func(h *lab.History) {
+	{"a duplicate out of nowhere", lab.UnexplainedDuplicate, func(h *lab.History) { h.Faults = nil }},
+	{"a duplicate before the fault", lab.UnexplainedDuplicate, func(h *lab.History) {
 		h.Faults[0].From = h.Faults[0].From.Add(time.Second)
 	}},
-	{"a copy long after the fault", lab.UnexplainedDuplicate, func(h *lab.History) {
+	{"a duplicate long after the fault", lab.UnexplainedDuplicate, func(h *lab.History) {
 		h.Faults[0].From, h.Aftermath = begin.Add(-time.Minute), 59*time.Second
 	}},
 }
@@ -212,7 +212,7 @@ func TestWhatIsAllowedIsNoViolation(t *testing.T) {
 			h.Committed[0].DeliverAt = begin
 			h.Records = h.Records[1:]
 		},
-		"a copy in the aftermath of a fault": func(h *lab.History) {
+		"a duplicate in the aftermath of a fault": func(h *lab.History) {
 			h.Faults[0] = lab.Fault{From: begin.Add(-time.Minute), Until: begin.Add(-time.Second)}
 			h.Aftermath = 2 * time.Second
 		},

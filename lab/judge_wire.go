@@ -18,11 +18,11 @@ type version struct {
 	eventType string
 }
 
-// copies is an event in a topic.
-type copies struct{ topic, eventID string }
+// eventInTopic is an event in a topic.
+type eventInTopic struct{ topic, eventID string }
 
-// lastCopy is the latest record of an event in a topic.
-type lastCopy struct {
+// lastRecord is the latest record of an event in a topic.
+type lastRecord struct {
 	at       time.Time
 	reported bool
 }
@@ -43,11 +43,11 @@ func (j *judgement) wire() {
 		return
 	}
 	j.forks(j.Records)
-	seen := make(map[copies]lastCopy, len(j.Records))
+	seen := make(map[eventInTopic]lastRecord, len(j.Records))
 	sequences := map[onTopic]*sequence{}
 	for _, r := range j.Records {
 		c, committed := j.committed[r.EventID]
-		here := copies{r.Topic, r.EventID}
+		here := eventInTopic{r.Topic, r.EventID}
 		last, again := seen[here]
 		switch {
 		case committed && c.Topic == r.Topic:

@@ -312,7 +312,7 @@ func (r *run) fillTrails(ctx context.Context, trails map[int32]*trail, consumer,
 }
 
 // readHoles reads the holes of each partition, and returns the number of records. A hole may hold no record,
-// because of compaction or a transaction, or a copy of an event that has its row under another offset.
+// because of compaction or a transaction, or a duplicate of an event that has its row under another offset.
 func (r *run) readHoles(ctx context.Context, trails []*trail) (read int64, err error) {
 	open, readers, holes := map[string]*partition{}, map[int32][]*trail{}, map[int32][]span{}
 	for _, t := range trails {

@@ -43,8 +43,8 @@ func TestEventsWaitForAConsumerThatWasForgottenCameBackAndIsAwayAgain(t *testing
 	require.EqualValues(t, 5, r.count("select count(*) from millrace.outbox"))
 }
 
-// A late copy must also be recognised if events are deleted long before their inbox rows.
-func TestRowsStayThatTellALateCopyWhereEventsGoEarly(t *testing.T) {
+// A late duplicate must also be recognised if events are deleted long before their inbox rows.
+func TestRowsStayThatTellALateDuplicateWhereEventsGoEarly(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
@@ -71,7 +71,7 @@ func TestEventsWithTheTransactionOfTheirReceiptsAreNotTakenForRestoredOnes(t *te
 	require.EqualValues(t, 4, r.clean(retention.Config{}).Kept[retentionrule.KeptNotConsumed])
 }
 
-func TestRowsStayThatTellACopyThatWasSentAgain(t *testing.T) {
+func TestRowsStayThatTellADuplicateThatWasSentAgain(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)

@@ -9,18 +9,18 @@ import (
 )
 
 // A relay died between the acknowledgement and the receipt, and none was there for weeks: the event is sent again, new in its topic.
-func TestRowsStayThatTellALateCopyFromTheFirst(t *testing.T) {
+func TestRowsStayThatTellALateDuplicateFromTheFirst(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.written("e", 1, 20*day)
-	r.consumed("projection", "%", 20*day) // the first copy was acknowledged and handled; its receipt was lost with the relay
-	r.sent("%")                           // 20 days later a relay is back and sends it again: a copy that is new in its topic
+	r.consumed("projection", "%", 20*day) // the first arrival was acknowledged and handled; its receipt was lost with the relay
+	r.sent("%")                           // 20 days later a relay is back and sends it again: a duplicate that is new in its topic
 	r.exec("update millrace.outbox_receipt_batch set sent_at = clock_timestamp()")
 	r.reconciled()
 	for range 3 {
 		r.clean(retention.Config{})
 	}
-	require.EqualValues(t, 1, r.count("select count(*) from millrace.inbox"), "what tells the copy of a moment ago to be one is gone")
+	require.EqualValues(t, 1, r.count("select count(*) from millrace.inbox"), "what tells the duplicate of a moment ago to be one is gone")
 }
 
 func TestTheOutcomeOfACallStaysWhileItsEventIsStillToBeHandled(t *testing.T) {

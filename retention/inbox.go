@@ -66,7 +66,7 @@ type inboxRules struct {
 	keepEvents bool // rows stay whose event is in the outbox
 	keepUnsent bool // rows stay whose event is in the outbox and was unsent at the cut
 	duplicates bool // also delete the entries about their duplicates
-	window     bool // keep the rows whose records can come again: see covered, copiedSince and lastWork
+	window     bool // keep the rows whose records can come again: see covered, duplicatedSince and lastWork
 	record     bool // record the deletion for reconciliations
 }
 
@@ -78,7 +78,7 @@ type offsets struct {
 	partitions []int32
 	offsets    []int64
 	replaced   string       // the result of inbox_replaced.sql
-	copied     sql.NullTime // an unread record may be the copy of a row from this time on
+	copied     sql.NullTime // an unread record may be the duplicate of a row from this time on
 }
 
 // cleanInbox deletes the inbox rows that neither deduplication nor reconciliation needs.
@@ -147,7 +147,7 @@ func (p *pass) cleanPair(ctx context.Context, pair readPair, rules inboxRules) e
 			next.partitions, next.offsets = append(next.partitions, partition), append(next.offsets, offset)
 		}
 		if rules.window {
-			if next.copied, err = p.copiedSince(ctx, pair.topic, committed); err != nil {
+			if next.copied, err = p.duplicatedSince(ctx, pair.topic, committed); err != nil {
 				return fmt.Errorf("inbox: unread records of consumer %s in %s: %w", pair.consumer, pair.topic, err)
 			}
 		}
@@ -224,9 +224,9 @@ func (p *pass) covered(ctx context.Context, topic string) (expires bool, err err
 	return kept != Forever, p.config.Window().Check(kept)
 }
 
-// copiedSince returns the time of the oldest inbox row whose copy may be among a consumer's unread records. A repair sends a copy
+// duplicatedSince returns the time of the oldest inbox row whose duplicate may be among a consumer's unread records. A repair sends a duplicate
 // only within the dedup window.
-func (p *pass) copiedSince(ctx context.Context, topic string, committed map[int32]int64) (sql.NullTime, error) {
+func (p *pass) duplicatedSince(ctx context.Context, topic string, committed map[int32]int64) (sql.NullTime, error) {
 	if p.config.UnreadSince == nil {
 		return sql.NullTime{}, nil
 	}

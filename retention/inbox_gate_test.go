@@ -15,7 +15,7 @@ import (
 	"github.com/millrace-go/millrace/retention"
 )
 
-func TestRowsOfAReplacedTopicNeedNoCommitOnceItsCopiesHaveExpired(t *testing.T) {
+func TestRowsOfAReplacedTopicNeedNoCommitOnceItsDuplicatesHaveExpired(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.row("before", "done", 30*day, 1000)

@@ -173,10 +173,10 @@ func TestPurgeDeletesOnlyWhatTookEffectLongAgo(t *testing.T) {
 	}
 }
 
-func TestARowStaysWhileItsCopyMayBeUnread(t *testing.T) {
+func TestARowStaysWhileItsDuplicateMayBeUnread(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.row("older than any copy", "done", 17*day, 1)
+	r.row("older than any duplicate", "done", 17*day, 1)
 	r.row("read", "done", 15*day, 2)
 	r.row("refilled", "done", 15*day, nil)
 	since, failure := time.Now().Add(-2*day), errors.New("the broker is away")

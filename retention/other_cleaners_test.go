@@ -73,7 +73,7 @@ func TestAnUnsetWindowLeavesInboxRowsAndTheEventsThatHoldThem(t *testing.T) {
 	r.reconciled()
 	r.beside(retention.Config{Inbox: 30 * day})
 	result := r.clean(unset)
-	require.Zero(t, result.Rows(), "e-1 has a second copy within the other cleaner's window")
+	require.Zero(t, result.Rows(), "e-1 has a duplicate within the other cleaner's window")
 	require.Len(t, result.Left, 1)
 	require.Contains(t, result.Left[0], "Set inbox.dedup_window")
 }

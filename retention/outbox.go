@@ -20,7 +20,7 @@ var (
 )
 
 // outboxLookSQL continues outbox_verdict.sql. An event with an empty verdict may go. $1 events written before and $2 discarded before;
-// $3 events with a copy sent since this time stay; $4 to $7 are in outbox_next.sql.
+// $3 events with a duplicate sent since this time stay; $4 to $7 are in outbox_next.sql.
 const outboxLookSQL = `select shard, position, bytes, verdict, young from judged order by position, shard`
 
 // youngRun is how many too young events in a row end the search. Positions follow age, except among events written at about the
@@ -126,7 +126,7 @@ func (p *pass) verdictArguments(more ...any) []any {
 	if p.cuts.parked == nil {
 		parked = "-infinity"
 	}
-	return append([]any{p.belowFloor(*p.cuts.outbox), parked, p.cuts.copies}, more...)
+	return append([]any{p.belowFloor(*p.cuts.outbox), parked, p.cuts.duplicates}, more...)
 }
 
 // beforeDelete calls Referenced, writes the archive, and reports whether the events must stay. Archiving an event that stays is

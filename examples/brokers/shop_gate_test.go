@@ -75,7 +75,7 @@ func (d database) requireEachEffectOnce(conditions ...string) {
 		except select order_id, version from millrace_demo.effect where consumer = 'order-projection') lost`), "lost changes")
 	require.Zero(promise, d.count(`(select event_id from millrace.outbox where topic not like '%.dlq'
 		except select event_id from millrace_demo.effect) lost`), "lost events")
-	require.Zero(promise, d.count("(select from millrace_demo.effect group by consumer, event_id having count(*) > 1) doubled"), "doubled")
+	require.Zero(promise, d.count("(select from millrace_demo.effect group by consumer, event_id having count(*) > 1) duplicated"), "duplicated")
 	require.Zero(promise, d.count(`(select version < lag(version) over (partition by consumer, order_id order by id) as late
 		from millrace_demo.effect) e where late`), "out of order")
 	t.Logf("%d effects, %d duplicates dropped", d.count("millrace_demo.effect"), d.count("millrace.inbox_duplicate"))

@@ -114,7 +114,7 @@ func (b *bank) judge() {
 		group by account having array_agg(n order by seq) <> array_agg(n order by n)`)
 	none("accounts that end with an old deposit", "select account from effect group by account having (array_agg(n order by seq desc))[1] <> max(n)")
 	if b.service.Way != atLeastOnce { // there, a kill repeats the latest events of a key
-		none("doubled deposits", "select n from effect group by n having count(*) > 1")
+		none("duplicated deposits", "select n from effect group by n having count(*) > 1")
 	}
 	assert.Zero(b.t, testkit.Scan[int](b.t, b.db, "select count(*) from millrace.inbox where state = 'dead'"), "dead letters")
 }

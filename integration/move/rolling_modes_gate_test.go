@@ -128,7 +128,7 @@ func TestAfterAKillNeitherModeRepeatsAHandledRecord(t *testing.T) {
 	}
 }
 
-func TestOnlyTheTransactionalModeTakesARepeatedUUIDForACopy(t *testing.T) {
+func TestOnlyTheTransactionalModeTakesARepeatedUUIDForADuplicate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		version       release

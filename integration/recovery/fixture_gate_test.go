@@ -191,7 +191,7 @@ func (s *service) awaitRecovery(size int, limit time.Duration) {
 		return s.backlog() <= size && s.count("effect where n < $1", written) >= written
 	})
 	s.t.Logf("the backlog has returned from %d to %d in %s", peak, size, time.Since(began).Round(time.Second))
-	s.assertNoKey("count(*) > count(distinct n)", "doubled effects")
+	s.assertNoKey("count(*) > count(distinct n)", "duplicated effects")
 	assert.Empty(s.t, s.deadLetters(), "dead letters")
 }
 

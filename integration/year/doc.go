@@ -7,7 +7,7 @@
 // and Middleware, and one on watermill-kafka. A sixth consumer runs in a peer. A seventh is in at-least-once mode: it has a PoisonQueue,
 // and reads a third topic, whose events have no keys. An oracle, which shares no code with Millrace, checks these rules:
 //
-//  1. No effect is missing or doubled while Millrace reports nothing, unless the history holds a deliberate skip or override.
+//  1. No effect is missing or duplicated while Millrace reports nothing, unless the history holds a deliberate skip or override.
 //  2. No event is deleted while a consumer that Millrace could know of needs it.
 //  3. Every old row that stays has a reason that an operator is shown, with a command that ends it. Each history ends with those
 //     commands, and overrides only to give up poison messages and topics without a consumer. Then no table may mention an event,

@@ -15,7 +15,7 @@ import (
 type rule string
 
 const (
-	silentFault  rule = "an effect is missing or doubled, and Millrace reports nothing"
+	silentFault  rule = "an effect is missing or duplicated, and Millrace reports nothing"
 	earlyDelete  rule = "an event was deleted while it was needed"
 	eternalRow   rule = "an old row stays, and no command ends it"
 	falseAlarm   rule = "a finding reports a loss in the log, and there is none"
@@ -167,7 +167,7 @@ func (o *oracle) owed(consumer string, visit func(*fact, *debt)) {
 	}
 }
 
-// resent follows a repair's copy. A consumer that lacks the event can read that copy only in its next shift.
+// resent follows a repair's duplicate. A consumer that lacks the event can read that duplicate only in its next shift.
 func (o *oracle) resent(id string) {
 	o.sent(id)
 	for consumer := range o.readers {
@@ -177,7 +177,7 @@ func (o *oracle) resent(id string) {
 	}
 }
 
-// ran follows a shift of the consumer. It checks the first rule for doubled effects.
+// ran follows a shift of the consumer. It checks the first rule for duplicated effects.
 func (o *oracle) ran(consumer string, caughtUp, loggedError bool) {
 	r := o.readers[consumer]
 	for _, e := range o.events {

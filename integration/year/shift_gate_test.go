@@ -65,7 +65,7 @@ func (w *world) work(s shift) {
 	complained := map[string]bool{}
 	for _, entry := range logs.Captured()[watermill.ErrorLogLevel] {
 		w.log("    logged: %s: %v %v", entry.Msg, entry.Err, entry.Fields)
-		// These errors promise that no effect is doubled, so they excuse nothing.
+		// These errors promise that no effect is duplicated, so they excuse nothing.
 		if !strings.Contains(entry.Msg, "was restored") && !strings.Contains(entry.Msg, "was moved back") {
 			complained[fmt.Sprint(entry.Fields["consumer_group"])] = true
 		}

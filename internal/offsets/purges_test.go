@@ -28,7 +28,7 @@ func TestWhatPurgeMarksSayAboutAnEvent(t *testing.T) {
 	}{
 		"below the mark":                  {mark("a"), "a", sent(199, 1, 1), true, true},
 		"at the mark":                     {mark("a"), "a", sent(200, 1, 1), false, false},
-		"a later copy":                    {offsets.Mark{TopicID: "a", Below: 5, Duplicates: 9}, "a", sent(8, 1, 1), true, true},
+		"a later duplicate":               {offsets.Mark{TopicID: "a", Below: 5, Duplicates: 9}, "a", sent(8, 1, 1), true, true},
 		"without an offset":               {mark("a"), "a", sent(none, 1, 1), true, false},
 		"another id":                      {mark("a"), "b", sent(50, 1, 1), true, false},
 		"another id, after the purge":     {mark("a"), "b", sent(50, 17, 17), false, false},
@@ -39,7 +39,7 @@ func TestWhatPurgeMarksSayAboutAnEvent(t *testing.T) {
 		"zeros: scheduled, not handled":   {mark(zeros), zeros, sent(50, 1, 10), true, false},
 		"zeros: a late receipt, passed":   {mark(zeros), zeros, sent(4, 1, 10), true, true},
 		"truncated: not handled":          {mark("a"), "a", sent(50, 10, 10), true, false},
-		"a late copy, passed":             {mark("a"), "a", sent(4, 21, 21), false, true},
+		"a late duplicate, passed":        {mark("a"), "a", sent(4, 21, 21), false, true},
 		"zeros: the broker has got ids":   {mark(zeros), "a", sent(50, 1, 1), true, true},
 		"zeros: no times, and passed":     {offsets.Mark{TopicID: zeros, Below: 200}, zeros, sent(4, 1, 1), true, true},
 		"zeros: no times, not passed":     {offsets.Mark{TopicID: zeros, Below: 200}, zeros, sent(5, 1, 1), true, false},

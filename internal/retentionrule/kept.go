@@ -12,7 +12,7 @@ const (
 	KeptReferenced   = "referenced"    // Config.Referenced returned an error, or an event is too large to archive
 	KeptNotFinal     = "not_final"     // dead, parked or blocked at its consumer, or a call without outcome
 	KeptSkipped      = "skipped"       // a consumer has skipped the event, and now has a route for its type
-	KeptNotCommitted = "not_committed" // its consumer's offset or cursor has not passed it, or a record that may be its copy
+	KeptNotCommitted = "not_committed" // its consumer's offset or cursor has not passed it, or a record that may be its duplicate
 	KeptEvent        = "event_kept"    // its event is still in the outbox, or another topic's message with its UUID has a row
 	KeptLocked       = "locked"        // somebody else had it locked, or changed it
 	KeptUnconfirmed  = "not_confirmed" // it could go, but the confirmed dry run did not have it

@@ -1,6 +1,6 @@
 /*
  * The consumer: one partition with three events of one key, two members of its group, two workers for what is parked. What the
- * relay's model shows of the topic is taken for granted: first occurrences in order, copies at any time.
+ * relay's model shows of the topic is taken for granted: first occurrences in order, duplicates at any time.
  *
  * A member reads from the committed offset on. The second one takes the partition over whenever it likes; the first does not notice
  * and goes on, but the group takes no offset of it any more. A transaction ends by COMMIT, whose answer may get lost, by an error

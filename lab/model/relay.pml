@@ -51,7 +51,7 @@ byte crashes = CRASHES, takeovers = TAKEOVERS, lost = LOST, refusals = REFUSALS,
 #define ROWS (retrying | blocked | quarantined)
 #define AWAY (sent | ROWS)
 
-/* publish puts an event on the topic. Copies may come at any time; the first one has its place. */
+/* publish puts an event on the topic. Duplicates may come at any time; the first one has its place. */
 inline publish(x) {
 	assert(committed & (x));
 	assert((wire & (x)) || !(wire & KEY(x) & ~UPTO(x)));

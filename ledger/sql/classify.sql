@@ -41,7 +41,7 @@
     from (select distinct bucket >> 3 as block from buckets) k
    cross join lateral (select z.bits from {{schema}}.ledger_seen z where z.run_id = @run_id::uuid and z.block = k.block offset 0) z
 ), sent as (
-  -- If a repair sent the event again, the offset of that copy counts.
+  -- If a repair sent the event again, the offset of that duplicate counts.
   select e.*, r.sent_at, r.shard is not null or x.shard is not null as acknowledged, coalesce(x.topic, r.topic, e.topic) as sent_topic,
          case when x.shard is not null then x.partition else r.partition end as partition,
          case when x.shard is not null then x."offset" else r."offset" end as "offset",
@@ -83,7 +83,7 @@
                         and not exists (select from {{schema}}.ledger_current f
                                          where f.kind = 'missing_in_topic' and f.subject = e.event_id and f.state <> 'explained'
                                            and f.found_at <= l.ended offset 0)) then 'expired'
-              -- The expiry of its offset does not bring a lost event back. Only a copy at another offset can have expired unseen.
+              -- The expiry of its offset does not bring a lost event back. Only a duplicate at another offset can have expired unseen.
               when not e.seen and exists (
                      select from {{schema}}.ledger_current f
                       where f.kind = 'missing_in_topic' and f.subject = e.event_id and f.state <> 'explained'

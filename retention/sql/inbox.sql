@@ -5,7 +5,7 @@
 -- $9 keeps rows whose event is in the outbox, $10 also deletes the entries about duplicates, $11 only counts.
 -- $12 keeps rows whose event was unsent at $4, because they must recognise its later record.
 -- $13 the result of inbox_replaced.sql.
--- $14 the time from which rows may have an unread copy, or null.
+-- $14 the time from which rows may have an unread duplicate, or null.
 -- $15 the places of the confirmed rows among $3, or null for all.
 -- {{lock}} locks the rows, except in a dry run.
 -- One row: rows deleted, duplicates deleted, JSON with the reasons for keeping rows, and with $11 the place and event_id of each row that may go.

@@ -1,6 +1,6 @@
 -- Follows outbox_verdict.sql. Deletes the events that qualify, with their receipts and parked rows. A row of receipts stays while it
 -- holds receipts of other events. Locked events are skipped, to avoid deadlocks. The deleted offsets go to outbox_cleaned.
--- $1 events written before and $2 discarded before; $3 events with a copy sent since this time stay; $4 and $5 name the page. A
+-- $1 events written before and $2 discarded before; $3 events with a duplicate sent since this time stay; $4 and $5 name the page. A
 -- page with more than $6 events or, unless it has only one, $7 bytes of payload is left alone.
 -- One row: whether it fits, events in the page, deleted events, receipts and parked rows, as JSON why others stay, and the run that
 -- proves them. Indexes: outbox_copy_pkey, outbox_parked_pkey, outbox_cleaned_pkey.
@@ -37,7 +37,7 @@
 ), beyond as (
   -- Records the deleted offsets that outbox_cleaned does not cover, or a run would report their inbox rows as effects without events.
   -- outbox_cleaned.sql is not enough after a truncation or a recreation, because it records only where the partitions end now.
-  -- A topic that is gone may come back, so it needs the rows too. Only the offset of an event's first copy counts.
+  -- A topic that is gone may come back, so it needs the rows too. Only the offset of an event's first arrival counts.
   insert into {{schema}}.outbox_cleaned (topic, kafka_partition, judged_below, judged_ever)
   select g.topic, g.partition, 0, g.last + 1
     from (select sent_to as topic, kafka_partition as partition, max(kafka_offset) as last

@@ -47,7 +47,7 @@ type Event struct {
 	Erased    bool    `json:"erased"`
 	Hash      string  `json:"hash"` // of an erased event's payload, in hexadecimal; "" = it had none
 
-	// First is the place of the first record, if Partition and Offset are those of a repair's copy.
+	// First is the place of the first record, if Partition and Offset are those of a repair's duplicate.
 	First *FirstRecord `json:"first"`
 
 	// Waiting means that the event is blocked in the inbox, as delivered. It only needs its place.

@@ -22,7 +22,7 @@ type Window struct {
 	Length time.Duration
 }
 
-// Edge returns the time before which a copy of an event is unsafe: its inbox row may be deleted before the copy arrives. The margin
+// Edge returns the time before which a duplicate of an event is unsafe: its inbox row may be deleted before the duplicate arrives. The margin
 // is a twentieth of the window. The edge moves in steps, so that the count of a dry run usually holds.
 func (w Window) Edge() time.Time {
 	margin := w.Length / 20

@@ -43,7 +43,7 @@ type Meaning struct {
 	Longer Completions
 	Timer  *timers.Timer // that has yet to write the event
 	Lookup Lookup        // of the text as a message's UUID
-	IDs    []string      // of the events that the text stands for, the oldest first; later ones are usually copies
+	IDs    []string      // of the events that the text stands for, the oldest first; later ones are usually duplicates
 }
 
 // Resolve tries the start of an id, then the id of a timer's event, and then a message's UUID: in the outbox, among the failed events,

@@ -146,7 +146,7 @@ func (s *kafkaSwitching) run(ctx context.Context) error {
 }
 
 // closeLog divides the events in two. Those with a receipt lie before the log's ends, and the consumers finish them here. Kafka gets
-// all others, in order. A relay may have appended some of those too, or may still do so: the inbox drops the second copy.
+// all others, in order. A relay may have appended some of those too, or may still do so: the inbox drops the duplicate.
 func (s *kafkaSwitching) closeLog(ctx context.Context, tx *sql.Tx) error {
 	if err := s.execute(ctx, tx, stmt(lockCarrierSQL)); err != nil {
 		return err

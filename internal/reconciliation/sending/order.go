@@ -14,7 +14,7 @@ import (
 // atOnce is the time within which receipts without comparable offsets may be reversed. A relay gathers receipts for a quarter of it.
 const atOnce = time.Second
 
-// Receipt is an event's first receipt, with what the outbox says about the event's turn. The copy of a repair does not count.
+// Receipt is an event's first receipt, with what the outbox says about the event's turn. The duplicate of a repair does not count.
 type Receipt struct {
 	Partition *int32 `json:"partition"` // nil if the broker tells no offsets
 	Offset    *int64 `json:"offset"`

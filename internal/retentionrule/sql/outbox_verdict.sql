@@ -50,7 +50,7 @@ with proof as materialized (
          select p.shard, p.position, p.state, p.updated_at from {{schema}}.outbox_parked p
           where p.shard = k.shard and p.position between k.first and k.last offset 0) p
 ), resent as materialized (
-  -- A resent copy is recognised by inbox rows as old as the first copy, so they must stay longer.
+  -- A duplicate is recognised by inbox rows as old as the first arrival, so they must stay longer.
   select e.* from bucket k
    cross join lateral (
          select e.shard, e.position from {{schema}}.ledger_resend e
@@ -98,7 +98,7 @@ with proof as materialized (
 ), awaited as materialized (
   select * from (
     select e.tid,
-           -- An event handled long before its receipt has two copies. The old inbox row must stay to recognise the second.
+           -- An event handled long before its receipt was sent twice. The old inbox row must stay to recognise the duplicate.
            (e.sent_at >= $3::timestamptz and i.updated_at < e.sent_at - interval '1 hour') is true as copied,
            coalesce(e.sent_at > e.waived_until, true) and i.owed as owed,
            coalesce(e.sent_at > e.waived_until, true)

@@ -7,7 +7,7 @@
 // says nothing about them:
 //
 //   - any failure of a test that integration/guarantees.md names;
-//   - an event that was lost, doubled or reordered (testkit.Promise);
+//   - an event that was lost, duplicated or reordered (testkit.Promise);
 //   - a crash, a data race or a leaked goroutine;
 //   - code that does not compile, or a run without tests.
 //

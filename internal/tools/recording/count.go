@@ -12,7 +12,7 @@ type Counts struct {
 	WireDuplicates int // records of an event that was on its topic before
 	Effects        int // first effects of an event in a consumer
 	Repeated       int // effects beyond the first
-	Absorbed       int // copies on the wire that took no effect, for each consumer of the topic
+	Absorbed       int // duplicates on the wire that took no effect, for each consumer of the topic
 	DeadLettered   int // distinct events of a consumer
 	Replayed       int // dead letters that took effect
 	Quarantined    int
@@ -28,9 +28,9 @@ func Count(h lab.History) Counts {
 	}
 	counts.Committed = len(topics)
 
-	wire := make(map[copies]int, len(h.Records))
+	wire := make(map[eventInTopic]int, len(h.Records))
 	for _, r := range h.Records {
-		here := copies{r.Topic, r.EventID}
+		here := eventInTopic{r.Topic, r.EventID}
 		wire[here]++
 		if topic, committed := topics[r.EventID]; wire[here] > 1 {
 			counts.WireDuplicates++
@@ -75,8 +75,8 @@ func Count(h lab.History) Counts {
 	return counts
 }
 
-// copies is an event in a topic.
-type copies struct{ topic, eventID string }
+// eventInTopic is an event in a topic.
+type eventInTopic struct{ topic, eventID string }
 
 // place is an event in a consumer.
 type place struct{ consumer, eventID string }

@@ -33,7 +33,7 @@ var (
 
 const outboxSQL = `select event_id from {{schema}}.outbox where topic = any($1::text[]) order by position`
 
-// Gather collects the evidence of a test run, so that Judge can check it for lost, doubled and reordered events. It reads Millrace's
+// Gather collects the evidence of a test run, so that Judge can check it for lost, duplicated and reordered events. It reads Millrace's
 // tables first, then the topics, and then the journal, which is the test's own record of what it wrote and handled. Because of this
 // order, you can call Gather while events are still being processed. If you do, set Running on the result.
 //

@@ -39,7 +39,7 @@ func TestTwoCQRSHandlersMoveToTheSubscriberAndBack(t *testing.T) {
 		}
 		s.onSubscriber()
 	})
-	require.NoError(t, s.kafka.Publish(s.topic, s.message(1)), "a late copy of an event from before the move")
+	require.NoError(t, s.kafka.Publish(s.topic, s.message(1)), "a late duplicate of an event from before the move")
 	s.await("count(distinct consumer) = 2 from millrace.inbox_duplicate where event_id = 'placed-1'")
 
 	s.postponed.Store(s.written + 1)
@@ -80,7 +80,7 @@ func TestTwoCQRSHandlersMoveToTheAtLeastOnceModeAndBack(t *testing.T) {
 	})
 	late := s.message(1)
 	late.Metadata[event.IDKey] = late.UUID
-	require.NoError(t, s.kafka.Publish(s.topic, late), "a late copy of an event from before the move")
+	require.NoError(t, s.kafka.Publish(s.topic, late), "a late duplicate of an event from before the move")
 	s.await("count(distinct consumer) = 2 from millrace.inbox_duplicate where event_id = 'placed-1'")
 
 	s.whilePaused(func() {

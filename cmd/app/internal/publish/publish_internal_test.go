@@ -113,7 +113,7 @@ func TestOnlyEventsWithoutAnIDNeedAName(t *testing.T) {
 	require.Equal(testkit.Promise(t), "ab", p.letters())
 }
 
-func TestAnImportWithoutANameIsFinishedAndNotDoubled(t *testing.T) {
+func TestAnImportWithoutANameIsFinishedAndNotDuplicated(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
 	// before is the file that version 0.13.0 has read. It has skipped the capital letters, and stored numbers if a line was refused.

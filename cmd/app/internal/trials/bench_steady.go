@@ -56,7 +56,7 @@ so with a shorter window the benchmark vacuums by itself. WAL is that of the who
 only on Linux, and only if the benchmark starts them. The topic keeps all records until the run ends.
 
 With --disturb, keep --window at a minute or more. It is also the dedup window, and after the restart the relay
-sends some events again. A copy that is read later than that takes effect twice, and the run fails.
+sends some events again. A duplicate that is read later than that takes effect twice, and the run fails.
 
 Exit code 3: an effect was lost, duplicated or out of order, a reconciliation found a difference, or a run of millrace
 was not flat. In a flat run, the backlog does not grow, and the size grows by at most 20 % in the last third.

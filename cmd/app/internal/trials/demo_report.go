@@ -67,9 +67,9 @@ func (r demoReport) show(t table.Writer) {
 	t.AppendRows([]table.Row{
 		{"events committed", r.EventsCommitted, "journal of the order service, and what its events lead to"},
 		{"events on the topics", r.Published, "read from the start to the end"},
-		{"copies on the topics", r.WireDuplicates, "records beyond the first of their event"},
+		{"duplicates on the topics", r.WireDuplicates, "records beyond the first of their event"},
 		{"effects", r.Effects, "rows of the effect table, which has no unique key"},
-		{"copies without effect", r.DuplicatesAbsorbed, "topics against effect table"},
+		{"duplicates without effect", r.DuplicatesAbsorbed, "topics against effect table"},
 	})
 	t.AppendSeparator()
 	t.AppendRows([]table.Row{

@@ -80,8 +80,8 @@ func (s *stage) lostLeases(ctx context.Context) (lostLeases, error) {
 		inSchema(s.name, leaseLossesSQL), lease.Milliseconds(), pulsePause.Milliseconds(), stallDelay.Milliseconds())
 }
 
-// faults returns the times in which shards passed from a lost lease to another. So a loss explains a copy under each lease, but not
-// two copies before the loss or after it.
+// faults returns the times in which shards passed from a lost lease to another. So a loss explains an arrival under each lease, but not
+// two arrivals before the loss or after it.
 func (lost lostLeases) faults() (faults []lab.Fault) {
 	for _, l := range lost {
 		if l.stalled { // The server may still carry out a send that the relay has given up.

@@ -51,7 +51,7 @@ func TestLeasesAreJudgedByTheLabsOwnRecords(t *testing.T) {
 		testkit.Exec(t, s.db, "delete from lab_journal.pulse where floor(extract(epoch from at)) = $1", second)
 	}
 
-	require.True(t, explained(9_500, 10_500), "a copy under each lease")
+	require.True(t, explained(9_500, 10_500), "an arrival under each lease")
 	require.False(t, explained(9_500, 9_600), "both before the loss")
 	require.False(t, explained(10_500, 10_600), "both after the loss")
 	stall(15)

@@ -28,7 +28,7 @@ var onlyKafka = []string{"c4", "restored", "two-databases"}
 // logPoints are the crash points that only PostgreSQL as the broker has.
 func logPoints() []Point {
 	return []Point{
-		{Name: "log-append", What: "appended to the log, answer lost", Expected: "copies in the log, one effect each",
+		{Name: "log-append", What: "appended to the log, answer lost", Expected: "duplicates in the log, one effect each",
 			role: relayRole, actions: always, where: at(onAnswer, appendStatement, 1)},
 		{Name: "log-take", What: "the cursor is taken, answer lost", Expected: "taken again, or taken over once the lease has run out",
 			role: consumerRole, actions: always, where: at(onAnswer, cursorStatement, 1)},

@@ -13,8 +13,8 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// copies is how many records of a topic are put on it a second time.
-const copies = 25
+// duplicates is how many records of a topic are put on it a second time.
+const duplicates = 25
 
 // killRelay kills a relay after the first event has arrived, so that other events are in flight.
 func (d *run) killRelay(ctx context.Context) error {
@@ -41,8 +41,8 @@ func (d *run) duplicate(ctx context.Context, topic string) error {
 		return err
 	}
 	var again []*kgo.Record
-	for n := range min(copies, len(records)) {
-		r := records[n*len(records)/min(copies, len(records))]
+	for n := range min(duplicates, len(records)) {
+		r := records[n*len(records)/min(duplicates, len(records))]
 		again = append(again, &kgo.Record{Topic: topic, Partition: r.Partition, Key: r.Key, Value: r.Value, Headers: r.Headers})
 	}
 	if err := d.wire().repeat(ctx, topic, again); err != nil {

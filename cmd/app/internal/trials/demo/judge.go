@@ -20,7 +20,7 @@ type Verdict struct {
 	Published          int // distinct committed events on the topics
 	WireDuplicates     int
 	Effects            int
-	DuplicatesAbsorbed int // copies on the wire that took no effect
+	DuplicatesAbsorbed int // duplicates on the wire that took no effect
 	DeadLettered       int
 	Replayed           int // dead-lettered events that have taken effect
 	Lost               int // committed events that are not on their topic or have not taken effect

@@ -49,7 +49,7 @@ func TestGoodEvidenceIsGood(t *testing.T) {
 	require.Equal(t, demo.Verdict{EventsCommitted: 9, Published: 9, Effects: 9}, v)
 }
 
-func TestCopiesOnTheWireAreAbsorbed(t *testing.T) {
+func TestDuplicatesOnTheWireAreAbsorbed(t *testing.T) {
 	e := evidence()
 	e.Records = append(e.Records, e.Records[0], e.Records[0], e.Records[3])
 	v := demo.Judge(e)
@@ -75,7 +75,7 @@ func leftDead() demo.Evidence {
 	id := e.Effects[1].EventID
 	e.DeadLetters, e.LeftDead = []string{id}, []string{id}
 	e.Records = slices.Delete(e.Records, 6, 7)
-	e.Records = append(e.Records, e.Records[1]) // a copy of it, too
+	e.Records = append(e.Records, e.Records[1]) // a duplicate of it, too
 	e.Effects = append(e.Effects[:1], e.Effects[3:]...)
 	e.Balances[0].Amount = 100
 	return e
@@ -122,7 +122,7 @@ func TestWhatIsWrongShows(t *testing.T) {
 			func(e *demo.Evidence) { e.Effects = append(e.Effects, e.Effects[8]) },
 			demo.Verdict{EventsCommitted: 9, Published: 9, Effects: 10, DuplicatedEffects: 1},
 		},
-		"a copy took effect": {
+		"a duplicate took effect": {
 			func(e *demo.Evidence) {
 				e.Records = append(e.Records, e.Records[0])
 				e.Effects = append(e.Effects, e.Effects[0])

@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/middleware"
 )
 
-func TestOnlyACertainCopyIsDropped(t *testing.T) {
+func TestOnlyACertainDuplicateIsDropped(t *testing.T) {
 	t.Parallel()
 	testkit.AsInReadme(t)
 	s := newService(t, "kafka")
@@ -61,14 +61,14 @@ func TestOnlyACertainCopyIsDropped(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, report.Balanced, "%+v", report.Anomalies)
 
-	testkit.Commit(t, s.name, s.topic, 0) // each record is a copy of itself
+	testkit.Commit(t, s.name, s.topic, 0) // each record is a duplicate of itself
 	testkit.Produce(t, withID("later", "later"))
 	s.start(handlers.ConsumerConfig{}, nil)
 	s.awaitRows("done", len(want)+1)
 	require.Equal(testkit.Promise(t), append(want, "later"), s.seen())
 }
 
-func TestAdjacentCopiesInABacklogAreDropped(t *testing.T) {
+func TestAdjacentDuplicatesInABacklogAreDropped(t *testing.T) {
 	t.Parallel()
 	s := newService(t, "kafka")
 	want := series("a", 0, 300)
