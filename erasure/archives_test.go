@@ -22,7 +22,7 @@ func TestPoisonCopiesAreErasedInArchivesAndInboxes(t *testing.T) {
 	r.exec(write, "dead-end-follow-up", other, prefix)
 	theirs := delivery("mails", header.CopyID("a", header.AssignID()))
 	theirs.Headers[header.PoisonedIDKey], theirs.Headers[header.CopyPrefixKey] = "a", prefix
-	r.bury(theirs)
+	r.deadLetter(theirs)
 
 	report := r.erase(erasure.Request{EventIDs: []string{"a"}, Discard: true})
 	require.Len(t, report.EventIDs, 2)

@@ -22,7 +22,7 @@ func TestAnEventThatAppearsWhileAConfirmedErasureWaitsForItsLockStopsIt(t *testi
 			r.write("seen", "42", secret)
 			r.send()
 			if discard {
-				r.bury(delivery("billing", "seen"))
+				r.deadLetter(delivery("billing", "seen"))
 			}
 			request := customer
 			request.Discard = discard

@@ -79,7 +79,7 @@ func TestKilledConsumersSkipAndRepeatNothing(t *testing.T) {
 	require.Len(testkit.Promise(t), effects, len(f.ids)-len(dead))
 	require.ElementsMatch(testkit.Promise(t), slices.DeleteFunc(slices.Clone(f.ids), func(id string) bool { return slices.Contains(dead, id) }), effects)
 	require.Zero(testkit.Promise(t), s.count("select count(*) from balance where amount <> 1"))
-	require.Equal(t, len(dead), s.count("select count(*) from millrace.outbox where topic = $1", s.topic+".dlq"), "a record of each death")
+	require.Equal(t, len(dead), s.count("select count(*) from millrace.outbox where topic = $1", s.topic+".dlq"), "a record of each failure")
 	requireKeysInOrder(t, effects)
 	t.Logf("%d events, %d effects, %d dead letters, %d deliveries of what was disposed of before",
 		len(f.ids), len(effects), len(dead), s.count("select count(*) from millrace.inbox_duplicate"))

@@ -85,7 +85,7 @@ func TestShutdownUnderLoadIsNoFailure(t *testing.T) {
 		if err := effect(ctx, consumer, msg); err != nil {
 			return err
 		}
-		// Of each order, one version fails once and the next is slow for as long as it is not cut off.
+		// Of each order, one version fails once and the next is slow for as long as it is not cancelled.
 		if strings.HasSuffix(msg.UUID, "5-v3") && failed.of(msg.UUID) == 0 {
 			failed.add(msg.UUID)
 			return errFailed
@@ -97,7 +97,7 @@ func TestShutdownUnderLoadIsNoFailure(t *testing.T) {
 		_, err := tx.ExecContext(ctx, "select pg_sleep(0.005)")
 		return err
 	}
-	begun := func() bool { // by all that are slow: one that the last run has first would be cut off by nobody
+	begun := func() bool { // by all that are slow: one that the last run has first would be cancelled by nobody
 		return slow.of("order-5-v4") > 0 && slow.of("order-15-v4") > 0 && slow.of("order-25-v4") > 0 && slow.of("order-35-v4") > 0
 	}
 	for restart := range restarts + 1 {
@@ -120,5 +120,5 @@ func TestShutdownUnderLoadIsNoFailure(t *testing.T) {
 	require.Equal(t, 4, s.count("select count(*) from millrace.inbox where attempts = 2"), "those that failed, and no others")
 	require.Equal(t, n, s.count("select count(*) from millrace.inbox where attempts = 1 + (event_id like '%5-v3')::integer and state = 'done'"))
 	require.Zero(t, s.count("select count(*) from millrace.outbox"), "no dead letter")
-	require.Equal(t, 2, slow.of("order-5-v4"), "cut off, and redone once")
+	require.Equal(t, 2, slow.of("order-5-v4"), "cancelled, and redone once")
 }

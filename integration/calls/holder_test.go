@@ -69,7 +69,7 @@ func TestOutcomeIsKeptIfAFailoverLosesTheCallsBeginning(t *testing.T) {
 	assert.Equal(testkit.Promise(t), []string{"a1"}, paid(t, s.db))
 }
 
-func TestCloseTimeoutCutsTheCallOfACopiedMessage(t *testing.T) {
+func TestCloseTimeoutCancelsTheCallOfACopiedMessage(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
 	s.closeTimeout = 50 * time.Millisecond
@@ -91,7 +91,7 @@ func TestCloseTimeoutCutsTheCallOfACopiedMessage(t *testing.T) {
 	testkit.Receive(t, ended)
 }
 
-func TestCloseTimeoutAndADeadlineCutACall(t *testing.T) {
+func TestCloseTimeoutAndADeadlineCancelACall(t *testing.T) {
 	t.Parallel()
 	for _, want := range []error{context.Canceled, context.DeadlineExceeded} {
 		s := newSystem(t)

@@ -135,7 +135,7 @@ func TestDeadLettersLeaveThePoisonTopicUnlessItIsTheDeadLetterTopic(t *testing.T
 	})
 }
 
-func TestAChainBuriesParkedEventsUnlessItHasRoundsLeft(t *testing.T) {
+func TestAChainDeadLettersParkedEventsUnlessItHasRoundsLeft(t *testing.T) {
 	t.Parallel()
 	const few = 3
 	tooFew := prepared

@@ -94,7 +94,7 @@ func TestAParkedEventWaitsAsLongAsItsHandlerHasAsked(t *testing.T) {
 	require.Equal(t, "true", s.firstRow("(due_at - now() between '5 minutes' and '15 minutes')::text"))
 }
 
-func TestAPermanentErrorOfAHandlerThatInheritsTheContextBuriesNoEvent(t *testing.T) {
+func TestAPermanentErrorOfAHandlerThatInheritsTheContextDeadLettersNoEvent(t *testing.T) {
 	t.Parallel()
 	s, local := newService(t, "postgres"), gochannel.NewGoChannel(gochannel.Config{PreserveContext: true, BlockPublishUntilSubscriberAck: true}, nil)
 	r := s.replica()

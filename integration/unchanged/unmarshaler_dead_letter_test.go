@@ -72,7 +72,7 @@ func (s *sealedService) handler(msg *message.Message) error {
 	return *s.verdict.Load()
 }
 
-// deadLetterRecord returns the record of the n-th death, and checks that it has no clear text.
+// deadLetterRecord returns the record of the n-th failure, and checks that it has no clear text.
 func (s *sealedService) deadLetterRecord(n int) (r *kgo.Record, headers map[string]string) {
 	s.t.Helper()
 	var records []*kgo.Record
@@ -97,7 +97,7 @@ func TestADeadLetterRecordHasTheBytesFromBeforeTheUnmarshaler(t *testing.T) {
 	for _, way := range []string{"at once", "after parking", "decoded late"} {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
-			s, deaths := newSealedService(t, errRefused), 1
+			s, failures := newSealedService(t, errRefused), 1
 			s.away.Store(way == "decoded late")
 			if way == "after parking" {
 				s.verdict.Store(&errNotYet)
@@ -111,14 +111,14 @@ func TestADeadLetterRecordHasTheBytesFromBeforeTheUnmarshaler(t *testing.T) {
 				s.awaitRows("dead", 1)
 				s.away.Store(false)
 				s.replayAll()
-				deaths++
+				failures++
 			}
 			for _, verdict := range []error{errRefused, nil} { // the record of a record that was put back is as good as the first
-				r, headers := s.deadLetterRecord(deaths)
+				r, headers := s.deadLetterRecord(failures)
 				require.Equal(t, []string{encryptedValue, encryptedOwner, "1"}, []string{string(r.Value), headers["owner"], headers[event.OriginalIDKey]})
 				s.verdict.Store(&verdict)
 				s.putBack(r)
-				deaths++
+				failures++
 			}
 			s.awaitRows("dead", 0)
 		})

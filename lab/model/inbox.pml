@@ -10,7 +10,7 @@
  *
  * With STRICT, handlers run at repeatable read or serializable, and see only the snapshot of their first statement. Without a follower,
  * their transaction marks a parked event as done, and a second one releases the key at read committed. After a crash between the two, the sweep
- * releases the key. Parking and burying run at read committed in both cases.
+ * releases the key. Parking and dead-lettering run at read committed in both cases.
  *
  * Compiled with one of these names, a decision is taken the wrong way, and the search has to find out what that costs:
  *   NO_INBOX      nobody looks whether the event has a row
@@ -230,7 +230,7 @@ end:
 			inserting = inserting & ~BIT(e) & ~follower; LET_GO; e = (follower & 2 -> 1 : 2); follower = 0 };
 			if
 			:: claim[e]++; number = claim[e]; held = held | BIT(e); step = claimed
-			:: step = idle; e = 0; number = 0 /* the turn is over */
+			:: step = idle; e = 0; number = 0 /* the key's run is over */
 			fi
 		:: d_step { failures > 0 -> failures--; inserting = inserting & ~BIT(e) & ~follower; LET_GO; step = idle; e = 0; number = 0; follower = 0 }
 		:: failures > 0 -> failures--; inserting = inserting & ~follower; follower = 0; ends = true; step = unlocking

@@ -3,23 +3,23 @@
  * kill relays at any time, and the broker comes and goes.
  *
  * A healthy event is quarantined only if two relays in a row were killed just after they had handed it to a broker that answered.
- * A deadly event is quarantined after two deaths in a row.
+ * A deadly event is quarantined after two failures in a row.
  *
  * Wrong decisions: NEVER_CLEARED, STOP_COUNTS, OUTAGE_COUNTS, RECORD_LATE.
  */
 byte tries;   /* outbox_shard.suspect_tries */
 byte unlucky; /* kills in a row that nobody can tell from a crash */
-byte deaths;  /* crashes in a row */
+byte failures;  /* crashes in a row */
 bool deadly, answers;
 
-inline clear() { tries = 0; deaths = 0 }
+inline clear() { tries = 0; failures = 0 }
 
 active proctype relay() {
 	if :: deadly = true :: skip fi;
 start:
 	if
 	:: tries >= 2 -> assert(deadly || unlucky >= 2); goto over
-	:: else -> assert(deaths < 2)
+	:: else -> assert(failures < 2)
 	fi;
 	if :: answers = true :: answers = false fi;
 #ifndef OUTAGE_COUNTS
@@ -29,7 +29,7 @@ start:
 	tries++;
 #endif
 	if
-	:: deadly -> deaths++
+	:: deadly -> failures++
 	:: unlucky < 2 -> unlucky = unlucky + answers /* SIGKILL within two seconds */
 	:: unlucky = 0; /* SIGTERM */
 #ifndef STOP_COUNTS

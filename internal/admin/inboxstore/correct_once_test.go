@@ -26,7 +26,7 @@ func correctionOf(t *testing.T, store *inboxstore.Store, db *sql.DB, original in
 	t.Helper()
 	writesOrders(t, db)
 	original.Consumer = "failing-" + newID
-	bury(t, store, original)
+	deadLetter(t, store, original)
 	c := admintype.Correction{Consumer: original.Consumer, EventID: original.ID, NewID: newID, Payload: paid(newID).Payload}
 	_, err := store.Correct(t.Context(), c, operator, false)
 	require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestAnEventAndItsCorrectionsTakeEffectOnceTogether(t *testing.T) {
 	skips(t, store, correct(first, "handled-2"))
 	states(t, store, map[string]string{"handled": "done", "handled-1": "done", "handled-2": "done"})
 
-	bury(t, store, paid("dead"))
+	deadLetter(t, store, paid("dead"))
 	handle(t, store, correct(paid("dead"), "dead-1"))
 	require.ErrorIs(t, store.Replay(t.Context(), "projection", "dead", operator), inbox.ErrNotDead)
 	skips(t, store, correct(paid("dead"), "dead-2"))
@@ -75,13 +75,13 @@ func TestTheCorrectionOfACorrectionReplacesTheFirstEventToo(t *testing.T) {
 	}
 
 	first, second := correctTwice("dead")
-	bury(t, store, paid("dead"))
-	bury(t, store, first)
+	deadLetter(t, store, paid("dead"))
+	deadLetter(t, store, first)
 	handle(t, store, second)
 	states(t, store, map[string]string{"dead": "superseded", "dead-1": "superseded"})
 
 	first, second = correctTwice("replayed")
-	bury(t, store, first)
+	deadLetter(t, store, first)
 	handle(t, store, paid("replayed"))
 	skips(t, store, second)
 
@@ -99,7 +99,7 @@ func TestTheCorrectionOfACorrectionReplacesTheFirstEventToo(t *testing.T) {
 func TestACorrectionThatFailsLeavesItsOriginalOpen(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	bury(t, store, paid("e"))
+	deadLetter(t, store, paid("e"))
 	_, err := store.Once(t.Context(), correctionOf(t, store, db, paid("e"), "e-1"), inbox.Limits{}, func(context.Context, *sql.Tx) error { return errEffect })
 	require.ErrorIs(t, err, errEffect)
 	states(t, store, map[string]string{"e": "dead"})
@@ -124,7 +124,7 @@ func TestOnlyTheCorrectionOfAHandledEventIsSkipped(t *testing.T) {
 	namesake.Payload = []byte("another event with that id")
 	handle(t, store, correctionOf(t, store, db, namesake, "e-2"))
 
-	bury(t, store, paid("discarded"))
+	deadLetter(t, store, paid("discarded"))
 	_, err := store.Discard(t.Context(), inboxstore.Operation{}, operator)
 	require.NoError(t, err)
 	handle(t, store, correctionOf(t, store, db, paid("discarded"), "discarded-1"))
@@ -136,8 +136,8 @@ func TestACorrectionOnAnotherServicesTopicTakesItsOriginalsPlaceInTheInbox(t *te
 	store, db := newStore(t)
 	park(t, store, keyed("parked", "k"))
 	parkBehind(t, store, keyed("follower", "k"))
-	bury(t, store, keyed("dead", "other"))
-	bury(t, store, paid("keyless"))
+	deadLetter(t, store, keyed("dead", "other"))
+	deadLetter(t, store, paid("keyless"))
 	for _, id := range []string{"parked", "dead", "keyless"} {
 		c := admintype.Correction{Consumer: "projection", EventID: id, NewID: "follower", Payload: []byte("good")}
 		_, err := store.Correct(t.Context(), c, operator, false)

@@ -44,7 +44,7 @@ func correctAs(t *testing.T, store *inboxstore.Store, db *sql.DB, consumer, id, 
 func correctElsewhere(t *testing.T, store *inboxstore.Store, db *sql.DB, original inbox.Event, newID string, version int64) inbox.Event {
 	t.Helper()
 	original.Consumer = "other"
-	bury(t, store, original)
+	deadLetter(t, store, original)
 	e, _ := correctAs(t, store, db, "other", original.ID, newID, version)
 	return e
 }
@@ -149,7 +149,7 @@ func TestACorrectionWaitsWhileAHandlerHasItsOriginal(t *testing.T) {
 func TestTheCorrectionOfADeadLetterKeepsItsOwnPlace(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	bury(t, store, versioned(1))
+	deadLetter(t, store, versioned(1))
 	park(t, store, versioned(2))
 	correction, corrected := correctAs(t, store, db, "projection", "v1", "c", 3)
 	require.True(t, corrected.Overtaken)

@@ -47,7 +47,7 @@ func TestACorrectionIsANewEventAndClosesTheOriginalInOneTransaction(t *testing.T
 		store, err := inboxstore.NewStore(db, inboxstore.Config{})
 		require.NoError(t, err)
 		writesOrders(t, migrated)
-		bury(t, store, order("e-1"))
+		deadLetter(t, store, order("e-1"))
 		c := admintype.Correction{
 			Consumer: "projection", EventID: "e-1", Payload: []byte(`{"amount":12,"lines":[1,3,4],"new/~":null}`),
 			NewID: "e-1-corrected",
@@ -100,7 +100,7 @@ func withoutDefaults(metadata map[string]string) map[string]string {
 func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	bury(t, store, order("e-1"))
+	deadLetter(t, store, order("e-1"))
 	require.NoError(t, outbox.IndependentTx(t.Context(), db, func(ctx context.Context, tx *sql.Tx) error {
 		original := event.New("order.paid", []byte("{}"), event.WithID("e-1"), event.Aggregate("order", "4711", 3))
 		return contextPublisher(t).Publish("orders", event.InTx(ctx, original, tx))
@@ -130,7 +130,7 @@ func TestACorrectionThatCannotBePublishedLeavesTheOriginalDead(t *testing.T) {
 func TestABadCorrectionIsRefused(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
-	bury(t, store, order("e-1"))
+	deadLetter(t, store, order("e-1"))
 	c := admintype.Correction{Consumer: "projection", EventID: "e-1", Payload: order("e-1").Payload}
 	_, err := store.Correct(t.Context(), c, operator, false)
 	require.ErrorIs(t, err, inboxstore.ErrUnchanged)

@@ -22,7 +22,7 @@ func TestAPublishedCorrectionHasNoDecryptedMetadata(t *testing.T) {
 	e.Source = &header.Source{Value: e.Payload, Headers: maps.Clone(e.Headers)}
 	e.Source.Headers["owner"], e.Source.Headers["sealed_address"] = "\xff", "sealed"
 	e.Headers["owner"], e.Headers["address"] = "secret", "secret"
-	bury(t, store, e)
+	deadLetter(t, store, e)
 	_, err = store.Correct(t.Context(), admintype.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, operator, false)
 	require.NoError(t, err)
 	metadata := testkit.Scan[string](t, db, "select metadata from millrace.outbox where event_id = 'e-2'")
@@ -39,7 +39,7 @@ func TestAPublishedCorrectionLacksAHeaderThatDescribesTheOldPayload(t *testing.T
 	e := order("e-1")
 	e.Source = &header.Source{Value: []byte("compressed"), Headers: maps.Clone(e.Headers)}
 	e.Source.Headers["encoding"], e.Headers[header.ReceivedKey] = "gzip", e.ID
-	bury(t, store, e)
+	deadLetter(t, store, e)
 	_, err := store.Correct(t.Context(), admintype.Correction{Consumer: e.Consumer, EventID: e.ID, Payload: []byte("{}"), NewID: "e-2"}, operator, false)
 	require.NoError(t, err)
 	metadata := testkit.Scan[string](t, db, "select metadata from millrace.outbox where event_id = 'e-2'")

@@ -30,7 +30,7 @@ func TestReplayIsForDeadLettersAlone(t *testing.T) {
 	_, err := store.Once(t.Context(), paid("e-1"), inbox.Limits{}, func(context.Context, *sql.Tx) error { return nil })
 	require.NoError(t, err)
 	require.ErrorIs(t, store.Replay(t.Context(), "projection", "e-1", operator), inbox.ErrNotDead)
-	bury(t, store, paid("e-2"))
+	deadLetter(t, store, paid("e-2"))
 	err = store.Replay(t.Context(), "projection", "e-2", inbox.By{})
 	require.ErrorContains(t, err, "Actor")
 	require.ErrorContains(t, err, "Reason")
@@ -65,11 +65,11 @@ func TestListPagesThroughEveryDeadLetterOnce(t *testing.T) {
 		store, err := inboxstore.NewStore(testkit.Open(t, name, dsn), inboxstore.Config{})
 		require.NoError(t, err)
 		for i := range 7 {
-			bury(t, store, paid(fmt.Sprintf("e-%d", i)))
+			deadLetter(t, store, paid(fmt.Sprintf("e-%d", i)))
 		}
 		other := paid("e-0")
 		other.Consumer, other.Delivery.Topic = "mailer", "mails"
-		bury(t, store, other)
+		deadLetter(t, store, other)
 		testkit.Exec(t, migrated, "update millrace.inbox set updated_at = now() where event_id < 'e-4'") // ties
 
 		seen := map[string]int{}
@@ -176,8 +176,8 @@ func TestStatsCountRowsAndSuppressedDeliveries(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, inboxstore.Stats{Consumers: []inboxstore.ConsumerStats{}}, stats)
 	done(t, store, "e-1")
-	bury(t, store, paid("e-2"))
-	bury(t, store, paid("e-3"))
+	deadLetter(t, store, paid("e-2"))
+	deadLetter(t, store, paid("e-3"))
 	seen(t, db, "projection", "e-1", "duplicate")
 	seen(t, db, "projection", "e-1", "duplicate")
 	seen(t, db, "gone", "e-1", "mismatch")
@@ -205,14 +205,14 @@ func TestAnExportedEventIsWhole(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
 	for i := range 205 { // more than two pages
-		bury(t, store, paid(fmt.Sprintf("e-%03d", i)))
+		deadLetter(t, store, paid(fmt.Sprintf("e-%03d", i)))
 	}
 	e := paid("binary")
 	e.Payload, e.Delivery.Key, e.Headers = []byte{0xff, 0}, []byte{0xfe}, map[string]string{event.IDKey: "binary", "b": "\xff"}
-	bury(t, store, e)
+	deadLetter(t, store, e)
 	tombstone := paid("tombstone")
 	tombstone.Payload = nil
-	bury(t, store, tombstone)
+	deadLetter(t, store, tombstone)
 
 	var out bytes.Buffer
 	written, err := store.Export(t.Context(), admintype.Filter{Limit: 1}, &out)

@@ -27,7 +27,7 @@ func state(t *testing.T, store *inboxstore.Store, id string) string {
 func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 16) // e-000, e-005, e-010 and e-015 share a key
+	deadLetterMany(t, store, 16) // e-000, e-005, e-010 and e-015 share a key
 	for _, statement := range []string{
 		`update millrace.inbox set key_hash = sha256(record_key), sequence = nextval('millrace.inbox_sequence'), state = 'blocked' where event_id in ('e-005', 'e-010')`,
 		`update millrace.inbox set key_hash = sha256(record_key), sequence = 0, state = 'parked', due_at = now() where event_id = 'e-000'`,
@@ -80,7 +80,7 @@ func TestDiscardingAParkedEventLetsTheNextOfItsKeyGo(t *testing.T) {
 func TestBulkOperationsChangeWhatWasCountedOrNothing(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 12)
+	deadLetterMany(t, store, 12)
 	op := inboxstore.Operation{DryRun: true}
 	changes, err := store.Assign(t.Context(), "bob", op, operator)
 	require.NoError(t, err)

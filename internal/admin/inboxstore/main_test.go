@@ -47,7 +47,7 @@ func paid(id string) inbox.Event {
 	}
 }
 
-func bury(t *testing.T, store *inboxstore.Store, e inbox.Event) {
+func deadLetter(t *testing.T, store *inboxstore.Store, e inbox.Event) {
 	t.Helper()
 	outcome, err := store.Bury(t.Context(), e, inbox.Death{Class: inbox.ClassTransient, FirstError: "first", LastError: "last"}, nil)
 	require.NoError(t, err)

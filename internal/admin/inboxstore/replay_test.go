@@ -40,7 +40,7 @@ func TestAReplayTakesEffectOnlyWhileItsEventIsParked(t *testing.T) {
 		require.Zero(t, effects)
 	}
 	untouched() // there is no row
-	bury(t, store, paid("e-1"))
+	deadLetter(t, store, paid("e-1"))
 	untouched() // dead
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
 	require.Equal(t, inbox.Applied, giveUp())
@@ -64,7 +64,7 @@ func TestAReplayTakesEffectOnlyWhileItsEventIsParked(t *testing.T) {
 func TestAReplayInProgressElsewhereIsWaitedForAndNotRepeated(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
-	bury(t, store, paid("e-1"))
+	deadLetter(t, store, paid("e-1"))
 	require.NoError(t, store.Replay(t.Context(), "projection", "e-1", operator))
 	e := paid("e-1")
 	e.Replayed = true
@@ -88,7 +88,7 @@ func TestAReplayInProgressElsewhereIsWaitedForAndNotRepeated(t *testing.T) {
 func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	ids := buryMany(t, store, 2)
+	ids := deadLetterMany(t, store, 2)
 	testkit.Exec(t, db, "update millrace.inbox set created_at = now() - interval '15 days' where event_id = $1", ids[0])
 	named := fast
 	named.Events = []inbox.Ref{{Consumer: "projection", EventID: ids[0]}, {Consumer: "projection", EventID: "absent"}, {Consumer: "projection", EventID: ids[0]}}
@@ -110,8 +110,8 @@ func TestAReplayRefusesWhatIsOlderThanTheDedupWindowUnlessOverridden(t *testing.
 func TestAReplayRefusesASecondPayloadOfAnEventUnlessOverridden(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
-	bury(t, store, paid("e-1"))
-	bury(t, store, paid("mismatch:1"))
+	deadLetter(t, store, paid("e-1"))
+	deadLetter(t, store, paid("mismatch:1"))
 	all := fast
 	plan, err := store.PlanReplay(t.Context(), all)
 	require.NoError(t, err)
@@ -124,7 +124,7 @@ func TestAReplayRefusesASecondPayloadOfAnEventUnlessOverridden(t *testing.T) {
 func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 2)
+	deadLetterMany(t, store, 2)
 	for name, request := range map[string]admintype.ReplayRequest{
 		"PerSecond": {PerSecond: -1}, "MaxErrorRatio": {MaxErrorRatio: 1.1},
 		"MinResults": {MinResults: -1}, "Override": {Override: "\x00"}, "Events": {Selection: admintype.Selection{Events: []inbox.Ref{}}},
@@ -151,12 +151,12 @@ func TestABadReplayIsRefusedBeforeAnythingIsWritten(t *testing.T) {
 func TestAReplayOfAPlanIsRefusedIfAsManyOtherEventsMatch(t *testing.T) {
 	t.Parallel()
 	store, _ := newStore(t)
-	bury(t, store, paid("seen"))
+	deadLetter(t, store, paid("seen"))
 	plan, err := store.PlanReplay(t.Context(), admintype.ReplayRequest{})
 	require.NoError(t, err)
 	_, err = store.Discard(t.Context(), inboxstore.Operation{}, operator)
 	require.NoError(t, err)
-	bury(t, store, paid("unseen"))
+	deadLetter(t, store, paid("unseen"))
 	_, err = store.BeginReplay(t.Context(), admintype.ReplayRequest{}, plan.Confirm, operator)
 	require.ErrorIs(t, err, confirmation.ErrChanged)
 }

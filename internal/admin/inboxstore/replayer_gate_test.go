@@ -19,7 +19,7 @@ import (
 func TestAHandlerThatStaysBrokenIsQuarantinedAndAMendedOneGetsEachEventOnceInOrder(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	ids := buryMany(t, store, 50)
+	ids := deadLetterMany(t, store, 50)
 	consumer := &projection{broken: true}
 	consumer.consume(t, db)
 	replayer := newReplayer(t, db, inboxstore.ReplayerConfig{})
@@ -63,7 +63,7 @@ func TestAHandlerThatStaysBrokenIsQuarantinedAndAMendedOneGetsEachEventOnceInOrd
 func TestAReplayStopsWhenTooManyFailAndGoesOnWhenItIsResumed(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 40)
+	deadLetterMany(t, store, 40)
 	consumer := &projection{broken: true}
 	consumer.consume(t, db)
 	replayer := newReplayer(t, db, inboxstore.ReplayerConfig{MaxInFlight: 2})
@@ -101,7 +101,7 @@ func TestADriverThatDiesIsFollowedByAnotherAndEveryEventIsReleasedOnce(t *testin
 			migrated, dsn := testkit.MigratedDatabase(t)
 			store, err := inboxstore.NewStore(migrated, inboxstore.Config{})
 			require.NoError(t, err)
-			ids := buryMany(t, store, 60)
+			ids := deadLetterMany(t, store, 60)
 			consumer := &projection{rest: make(chan struct{})}
 			goOn := sync.OnceFunc(func() { close(consumer.rest) })
 			defer goOn()

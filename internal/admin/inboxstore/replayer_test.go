@@ -82,13 +82,13 @@ func newReplayer(t *testing.T, db *sql.DB, config inboxstore.ReplayerConfig) *in
 	return store.Replayer(config)
 }
 
-// buryMany buries n events of five keys, and returns their ids in order.
-func buryMany(t *testing.T, store *inboxstore.Store, n int) (ids []string) {
+// deadLetterMany dead-letters n events of five keys, and returns their ids in order.
+func deadLetterMany(t *testing.T, store *inboxstore.Store, n int) (ids []string) {
 	t.Helper()
 	for i := range n {
 		e := paid(fmt.Sprintf("e-%03d", i))
 		e.Delivery.Key, e.Delivery.Offset = fmt.Appendf(nil, "key-%d", i%5), int64(i)
-		bury(t, store, e)
+		deadLetter(t, store, e)
 		ids = append(ids, e.ID)
 	}
 	return ids
@@ -119,7 +119,7 @@ func begin(t *testing.T, store *inboxstore.Store, request admintype.ReplayReques
 func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	ids := buryMany(t, store, 6)
+	ids := deadLetterMany(t, store, 6)
 	job := begin(t, store, fast)
 	// One event is in another replay, one died there, one is closed and one is gone. Deduplication takes care of events
 	// that are done.
@@ -151,7 +151,7 @@ func TestAReplayLeavesAloneWhatOthersHaveChangedSinceItWasSelected(t *testing.T)
 func TestAReplayDoesNotCountASkipAsDone(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 1)
+	deadLetterMany(t, store, 1)
 	job := begin(t, store, fast)
 	testkit.Exec(t, db, "update millrace.inbox set state = 'done', skip = 'open', replay_id = $1", job.ID)
 	testkit.Exec(t, db, "update millrace.replay_event set result = 'released', at = now(); update millrace.replay set state = 'stopped'")
@@ -167,7 +167,7 @@ func TestAReplayDoesNotCountASkipAsDone(t *testing.T) {
 
 func TestAReplayReleasesNoFasterThanItMay(t *testing.T) {
 	store, db := newStore(t)
-	buryMany(t, store, 11)
+	deadLetterMany(t, store, 11)
 	(&projection{}).consume(t, db)
 	request := fast
 	request.PerSecond = 20
@@ -179,7 +179,7 @@ func TestAReplayReleasesNoFasterThanItMay(t *testing.T) {
 
 func TestNoMoreEventsAreInFlightThanAllowed(t *testing.T) {
 	store, db := newStore(t)
-	buryMany(t, store, 9)
+	deadLetterMany(t, store, 9)
 	job := begin(t, store, fast)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -202,7 +202,7 @@ func TestNoMoreEventsAreInFlightThanAllowed(t *testing.T) {
 func TestTwoDriversOfOneReplayReleaseNothingTwice(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 40)
+	deadLetterMany(t, store, 40)
 	job := begin(t, store, fast)
 	// The lease of the first is taken away while it works, as after a pause of its process.
 	ctx, cancel := context.WithCancel(t.Context())
@@ -228,7 +228,7 @@ func TestTwoDriversOfOneReplayReleaseNothingTwice(t *testing.T) {
 func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 3)
+	deadLetterMany(t, store, 3)
 	job := begin(t, store, fast)
 	done := make(chan error, 1)
 	var report admintype.ReplayJob
@@ -255,7 +255,7 @@ func TestResultsNotedByAFormerDriverOfAReplayAreCounted(t *testing.T) {
 func TestTheEndOfItsContextLeavesAReplayForOthersAtOnce(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 3)
+	deadLetterMany(t, store, 3)
 	job := begin(t, store, fast)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -286,7 +286,7 @@ func TestAReplayerThatIsStoppedWhileItWritesItsLeaseGivesItBack(t *testing.T) {
 	for name, before := range map[string]string{"taking": "null", "renewing": "not null"} {
 		t.Run(name, func(t *testing.T) {
 			store, db := newStore(t)
-			buryMany(t, store, 1)
+			deadLetterMany(t, store, 1)
 			job := begin(t, store, fast)
 			// The trigger ignores a cancellation, so the statement commits although its context has ended.
 			testkit.Exec(t, db, `
@@ -333,7 +333,7 @@ func (l looping) Close() error {
 func TestClosingAReplayerWaitsUntilItsReplaysAreGivenBack(t *testing.T) {
 	t.Parallel()
 	store, db := newStore(t)
-	buryMany(t, store, 3)
+	deadLetterMany(t, store, 3)
 	job := begin(t, store, fast)
 	entered, leave := make(chan struct{}), make(chan struct{})
 	var holding sync.WaitGroup

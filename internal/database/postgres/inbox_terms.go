@@ -68,7 +68,7 @@ const (
 	resultID = `case when own.state = 'done' and starts_with(own.stack, {{decoded_as}}) ` +
 		`then substr(own.stack, length({{decoded_as}}) + 1) else own.event_id end`
 
-	// resultDeaths counts the death of a decoded event as one more death of its record. A replay has failed if the deaths have risen.
+	// resultDeaths counts the failure of a decoded event as one more failure of its record. A replay has failed if the column deaths has risen.
 	resultDeaths = `own.deaths + (i.event_id <> own.event_id and i.state = 'dead')::integer`
 
 	// resultRounds counts the decoding as one round of the decoded event.

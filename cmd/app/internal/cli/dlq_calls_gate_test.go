@@ -19,7 +19,7 @@ func TestAnOperatorReplacesOnlyAnOperatorsOutcome(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	role := testkit.As(t, dsn, migrations.Operator)
 	do := operate(t, role)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	testkit.Exec(t, db, callsOfE1)
 	record := func(code int, args ...string) string {
 		return do(code, append([]string{"calls", "record", "e-1", "--reason", "why"}, args...)...).stderr

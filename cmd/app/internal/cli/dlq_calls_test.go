@@ -20,7 +20,7 @@ func TestTraceAndCorrectionNameTheCallsOfEveryConsumer(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	testkit.Exec(t, db, callsOfE1)
 	trace := do(0, "event", "trace", "e-1").stdout
 	require.Regexp(t, "call done.*mailer.*step mail, idempotency key key-2", trace)

@@ -10,7 +10,7 @@ import (
 	"github.com/millrace-go/millrace/inbox"
 )
 
-func bury(t *testing.T, db *sql.DB, consumer, id string) {
+func deadLetter(t *testing.T, db *sql.DB, consumer, id string) {
 	t.Helper()
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)

@@ -15,7 +15,7 @@ func TestAReplaySaysThatNewerVersionsTookEffectAndAsksOnATerminal(t *testing.T) 
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	for _, id := range []string{"v1", "v2", "v3", "v5"} {
-		bury(t, db, "billing", id)
+		deadLetter(t, db, "billing", id)
 	}
 	testkit.Exec(t, db, `
 		insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version)

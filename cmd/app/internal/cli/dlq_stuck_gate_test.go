@@ -44,7 +44,7 @@ func TestSetAsideSaysWhyItHasNoResult(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	testkit.Exec(t, db, stuckNotes)
-	bury(t, db, "billing", "s-3")
+	deadLetter(t, db, "billing", "s-3")
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
 	do(2, "dlq", "set-aside", "s-1")
 	do(0, "dlq", "set-aside", "s-1", "--dry-run")

@@ -17,8 +17,8 @@ func TestReplayAndRetryWarnOfAConsumerThatMayNotReadItsInbox(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
 	for _, consumer := range []string{"chain", "stopped", "moved-back"} {
-		bury(t, db, consumer, "e-1")
-		bury(t, db, consumer, "e-2")
+		deadLetter(t, db, consumer, "e-1")
+		deadLetter(t, db, consumer, "e-2")
 	}
 	testkit.Exec(t, db, `insert into millrace.inbox_process (consumer, topic, process, name, types, others, seen_at)
 		select unnest('{stopped, moved-back}'::text[]), 'orders', gen_random_uuid(), '', '{}', true, now() - interval '1 day';
@@ -38,10 +38,10 @@ func TestAListOfDeadLettersNamesParkedEvents(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, testkit.As(t, dsn, migrations.Operator))
-	bury(t, db, "mail", "e-1")
+	deadLetter(t, db, "mail", "e-1")
 	require.Empty(t, do(0, "dlq", "list").stderr)
-	bury(t, db, "billing", "e-1")
-	bury(t, db, "billing", "e-2")
+	deadLetter(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-2")
 	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = now(), created_at = '2020-02-03T12:00Z' where consumer = 'billing'")
 	for _, list := range []string{"list", "groups"} {
 		require.Regexp(t, "(?s)billing has 2 parked events of topic orders: last.*--state parked", do(0, "dlq", list).stderr)
@@ -62,7 +62,7 @@ func TestAHintIsGivenOnceAndOnlyWhereItFits(t *testing.T) {
 		require.Equal(t, hints, strings.Count(do(5, strings.Fields(line)...).stderr, "Find event ids"), line)
 	}
 	for _, id := range []string{"e-1", "e-2"} {
-		bury(t, db, "billing", id)
+		deadLetter(t, db, "billing", id)
 		do(0, "dlq", "replay", id, "--detach", "--reason", "r")
 	}
 	require.Equal(t, 1, strings.Count(do(0, "jobs", "list").stdout, "waits for a process"))

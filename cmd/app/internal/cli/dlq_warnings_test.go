@@ -16,8 +16,8 @@ func TestACorrectionWarnsOfEffectsThatItRepeats(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
 	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
-	bury(t, db, "billing", "e-1")
-	bury(t, db, "mail", "e-1")
+	deadLetter(t, db, "billing", "e-1")
+	deadLetter(t, db, "mail", "e-1")
 	testkit.Exec(t, db, "insert into millrace.outbox (event_id, topic, partition_key) values ('e-1', 'orders', 'k')")
 	require.Empty(t, do(0, "dlq", "correct", "e-1", "--consumer", "billing", "--tombstone", "--reason", "r").stderr)
 	testkit.Exec(t, db, `insert into millrace.inbox (consumer, event_id, state, topic, payload_hash) values ('audit', 'e-1', 'done', 'orders', '')`)
@@ -38,7 +38,7 @@ func TestTheCorrectionOfADeadLetterWarnsOfTheEventsThatHavePassedIt(t *testing.T
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	correct := []string{"dlq", "correct", "e-1", "--tombstone", "--dry-run"}
 	require.Contains(t, do(0, correct...).stderr, "any later events of its key", "another service has written it")
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, partition_key, payload) values ('e-0', 'orders', 'k', ''),
@@ -52,7 +52,7 @@ func TestThePayloadOfADeadLetterIsPrintedByteForByte(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	show := []string{"dlq", "show", "e-1", "--only-payload"}
 	for _, payload := range []string{`{"account" : 1203456789012345671}`, "\x00\xff\r\n", ""} {
 		testkit.Exec(t, db, "update millrace.inbox set payload = $1", []byte(payload))
@@ -71,7 +71,7 @@ func TestADeadLetterShowsHowManyEventsWereRolledBack(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	require.NotContains(t, do(0, "dlq", "show", "e-1").stdout, "rolled back")
 	testkit.Exec(t, db, "update millrace.inbox set stack = $1", inbox.Death{Stack: "main.go"}.WithRolledBack(2).Stack)
 	require.Regexp(t, "rolled back +2 events", do(0, "dlq", "show", "e-1").stdout)
@@ -104,7 +104,7 @@ func TestACorrectionHasTheSizeLimitThatItsRefusalNames(t *testing.T) {
 	db, dsn := testkit.MigratedDatabase(t)
 	do, dir := operate(t, dsn), t.TempDir()
 	testkit.Exec(t, db, "insert into millrace.outbox_topic (topic, partitions) values ('orders', 1)") // this outbox writes the topic
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	require.NoError(t, os.WriteFile(dir+"/payload", make([]byte, 1_100_000), 0o600))
 	require.NoError(t, os.WriteFile(dir+"/larger.yaml", []byte("kafka: {max_message_bytes: 2000000}"), 0o600))
 	correct := []string{"dlq", "correct", "e-1", "--raw", "--payload", dir + "/payload", "--reason", "r"}

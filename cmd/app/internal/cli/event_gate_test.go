@@ -22,7 +22,7 @@ func TestEventsAreFoundByTheStartOfAnIDByCorrelationAndByCause(t *testing.T) {
 		insert into millrace.outbox (event_id, topic, metadata) values ('bounce', 'bounces', '{"causation_id": "mail-order-10"}');
 		select setval('millrace.outbox_position_seq', 500000);
 		insert into millrace.outbox (event_id, topic) values ('other', 'orders'), ('other-2', 'orders')`)
-	bury(t, db, "billing", "foreign-1")
+	deadLetter(t, db, "billing", "foreign-1")
 	testkit.Exec(t, db, "update millrace.inbox set kafka_partition = null, kafka_offset = null") // so that no topic is left to read
 	do(0, "dlq", "discard", "foreign-1", "--reason", "r")
 	search := func(args ...string) (found []string) {

@@ -80,8 +80,8 @@ func TestEventsAreFoundByTheirPayload(t *testing.T) {
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, payload, tenant, aggregate_type, aggregate_id, aggregate_version) values
 		('a', 'orders', '{"order":"secret-4711"}', 'acme', 'order', 'o-1', 1), ('b', 'mails', 'secret-4711', null, null, null, null),
 		('c', 'orders', '{}', 'acme', 'order', 'o-1', 2)`)
-	bury(t, db, "billing", "foreign")
-	bury(t, db, "billing", "a")
+	deadLetter(t, db, "billing", "foreign")
+	deadLetter(t, db, "billing", "a")
 	testkit.Exec(t, db, "update millrace.inbox set kafka_partition = null, kafka_offset = null") // so that no topic is left to read
 	do, search := operate(t, dsn), searcher(t, testkit.As(t, dsn, migrations.Operator))
 	for line, want := range map[string]string{"": "b a", "--topic mails": "b", "--tenant acme": "a", "--aggregate o-1": "a", "--id b": "b", "--id c": "", "--until 1h": ""} {

@@ -32,8 +32,8 @@ func TestCommandsShowAReplayedEventThatIsParkedAgain(t *testing.T) {
 	t.Parallel()
 	const replay = "00000000-0000-4000-8000-000000000001"
 	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "first")
-	bury(t, db, "billing", "second")
+	deadLetter(t, db, "billing", "first")
+	deadLetter(t, db, "billing", "second")
 	testkit.Exec(t, db, `insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
 		values ('`+replay+`', 'running', '{}', 'bob', 'mended', 50, 1);
 		insert into millrace.replay_event (replay_id, n, consumer, event_id, deaths, result) values ('`+replay+`', 1, 'billing', 'first', 1, 'released');
@@ -50,7 +50,7 @@ func TestCommandsShowAReplayedEventThatIsParkedAgain(t *testing.T) {
 func TestASingleReplayWarnsIfItsEventIsParkedAgain(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "first")
+	deadLetter(t, db, "billing", "first")
 	// The trigger takes the place of a consumer whose first round fails at once.
 	testkit.Exec(t, db, `create function fail_again() returns trigger language plpgsql as $$ begin
 			new.rounds := 1; new.last_error := 'HTTP 503'; return new; end $$;
@@ -63,7 +63,7 @@ func TestAReplaysTableHasTheErrorOfEachFailure(t *testing.T) {
 	t.Parallel()
 	const replay = "00000000-0000-4000-8000-000000000001"
 	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "first")
+	deadLetter(t, db, "billing", "first")
 	testkit.Exec(t, db, `insert into millrace.replay (id, state, filter, actor, reason, per_second, max_error_ratio)
 		values ('`+replay+`', 'running', '{}', 'bob', 'mended', 50, 1);
 		insert into millrace.replay_event (replay_id, n, consumer, event_id, deaths, result) values ('`+replay+`', 1, 'billing', 'first', 1, 'released');

@@ -51,7 +51,7 @@ func TestInputOfCommands(t *testing.T) {
 		}
 	})
 	t.Run("JSON is corrected with JSON", func(t *testing.T) {
-		bury(t, db, "billing", "dead")
+		deadLetter(t, db, "billing", "dead")
 		correct := func(code int, content string, flags ...string) string {
 			return operate(t, dsn)(code, append([]string{"dlq", "correct", "dead", "--reason", "r", "--payload", savedFile(t, content)}, flags...)...).stderr
 		}

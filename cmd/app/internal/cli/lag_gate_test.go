@@ -29,7 +29,7 @@ func TestLagShowsTheDatabasesConsumersBeforeOtherGroups(t *testing.T) {
 	}
 	require.Regexp(t, "(?s)no group of this database.*other group.*"+own, lag("--database-url", dsn).stdout)
 
-	bury(t, db, own, "e-1")
+	deadLetter(t, db, own, "e-1")
 	first, last, _ := strings.Cut(lag("--database-url", dsn).stdout, "other group")
 	require.Contains(t, first, own+" ")
 	require.NotContains(t, first, foreign+" ")

@@ -71,9 +71,9 @@ func TestCommandsFindAnotherProducersEventByItsUUID(t *testing.T) {
 	require.Equal(t, []string{ids["bad"]}, testkit.Column[string](t, db, "select event_id from millrace.inbox where state = 'discarded'"))
 	require.Contains(t, do(0, "dlq show bad").stdout, "discarded")
 
-	bury(t, db, "billing", "3f2a9c1e-0000-4000-8000-000000000001")
+	deadLetter(t, db, "billing", "3f2a9c1e-0000-4000-8000-000000000001")
 	require.NotContains(t, do(0, "dlq show 3f2a9c1e").stderr, "not searched", "a short id needs no Kafka")
-	bury(t, db, "billing", "twice")
+	deadLetter(t, db, "billing", "twice")
 	require.Contains(t, do(0, "dlq show twice").stdout, "orders", "an id comes before a UUID")
 	require.Contains(t, do(0, "event trace twice").stderr, ids["twice"])
 }

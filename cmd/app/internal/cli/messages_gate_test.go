@@ -104,8 +104,8 @@ func TestATraceSaysWhyAReplayLeftAnEventOut(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
-	bury(t, db, "billing", "e-2")
+	deadLetter(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-2")
 	testkit.Exec(t, db, "update millrace.inbox set replays = 99, last_error = null, first_error = null, error_class = 'permanent' where event_id = 'e-1'")
 	do(0, "dlq", "replay", "--consumer", "billing", "--detach", "--reason", "r", "--yes")
 	text := do(0, "event", "trace", "e-1").stdout
@@ -143,7 +143,7 @@ func TestANameThatMatchesNothingIsSaidWithTheNearest(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	testkit.Exec(t, db, `insert into millrace.outbox (event_id, topic, aggregate_type, aggregate_id, aggregate_version)
 		values ('e-2', 'parcels', 'parcel', 'p-7', 1), ('e-3', 'parcels', 'box', 'p-7', 1)`)
 	require.Contains(t, do(0, "outbox", "pause", "--topic", "parcles").stderr, `Did you mean "parcels"?`)
@@ -162,7 +162,7 @@ func TestAReplayOfAParkedEventNamesRetry(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	const hint = "millrace dlq retry"
 	require.NotContains(t, do(0, "dlq", "replay", "e-1", "--dry-run").stderr, hint)
 	testkit.Exec(t, db, "update millrace.inbox set state = 'parked', due_at = '2040-01-01Z'")
@@ -175,7 +175,7 @@ func TestAReplayThatNoConsumerTakesIsSaidAndListed(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
 	do := operate(t, dsn)
-	bury(t, db, "billing", "e-1")
+	deadLetter(t, db, "billing", "e-1")
 	require.Contains(t, do(0, "dlq", "replay", "e-1", "--reason", "r").stdout, `no process of consumer "billing" is running`)
 	require.Contains(t, do(0, "dlq", "list").stdout, "e-1")
 	var consumer billing

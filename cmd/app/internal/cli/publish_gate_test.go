@@ -129,8 +129,8 @@ func TestPublishReadsWhatConsumeWrote(t *testing.T) {
 func TestPublishReadsExportedDeadLettersUnlessTheyAreErased(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "e-1")
-	bury(t, db, "shipping", "e-1")
+	deadLetter(t, db, "billing", "e-1")
+	deadLetter(t, db, "shipping", "e-1")
 	do, file := operate(t, dsn), filepath.Join(t.TempDir(), "export")
 	require.NoError(t, os.WriteFile(file, []byte(do(0, "dlq", "export").stdout), 0o600))
 	do(0, "publish", "--topic", "orders", "--from", file, "--yes")

@@ -160,7 +160,7 @@ func TestRunRefusesAConsoleWithoutALoginAlsoOnLoopback(t *testing.T) {
 func TestRunServesTheConsoleAndAuditsItsActions(t *testing.T) {
 	t.Parallel()
 	db, dsn := testkit.MigratedDatabase(t)
-	bury(t, db, "billing", "order-4711")
+	deadLetter(t, db, "billing", "order-4711")
 	r := startRelayWith(t, []string{"MILLRACE_DATABASE_URL=" + testkit.As(t, dsn, migrations.Operator), "MILLRACE_CONSOLE_PASSWORD=operator-example"},
 		"--roles", "console", "--console-listen", "127.0.0.1:0")
 	r.becomes("/readyz", http.StatusOK)

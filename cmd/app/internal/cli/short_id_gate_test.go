@@ -21,7 +21,7 @@ func shortIDFixture(t *testing.T) (dsn string) {
 	t.Helper()
 	db, dsn := testkit.MigratedDatabase(t)
 	for _, id := range []string{"aaaaaaaa" + uuidTail, "order-0010", "dddddddd" + uuidTail, "dddddddd-1" + uuidTail[2:], "eeeeeeee" + uuidTail} {
-		bury(t, db, "billing", id)
+		deadLetter(t, db, "billing", id)
 	}
 	testkit.Exec(t, db, strings.ReplaceAll(`insert into millrace.outbox (event_id, topic) values ('aaaaaaaa…', 'orders'), ('eeeeeeee', 'orders');
 		insert into millrace.inbox_stuck (consumer, event_id, subscription, message_uuid, topic, payload_hash, state, since, lease_until)

@@ -202,7 +202,7 @@ func Points() []Point {
 		{Name: "c8-unpark", What: "while a parked delivery is handled", Expected: "one effect, order kept",
 			role: consumerRole, actions: always, fail: failOnce, where: around(takeStatement, 1)},
 		{Name: "c8-dead", What: "while a delivery is dead-lettered", Expected: "one disposition, no loss",
-			role: consumerRole, actions: always, fail: failAlways, where: around(buryStatement, 1)},
+			role: consumerRole, actions: always, fail: failAlways, where: around(deadLetterStatement, 1)},
 		{Name: "c8-replay", What: "while dead letters are replayed", Expected: "one effect",
 			role: replayRole, actions: always, fail: failAlways, mend: replayMend, where: alone(replayStatement, 2)},
 		{Name: "c9-quarantine", What: "while an event is quarantined", Expected: "one disposition; sent once it can be",

@@ -113,27 +113,27 @@ type fault struct {
 type statement string
 
 const (
-	beginStatement   statement = "begin"
-	insertStatement  statement = "insert"  // events into the outbox
-	claimStatement   statement = "claim"   // of shards
-	readStatement    statement = "read"    // of the outbox
-	receiptStatement statement = "receipt" // of sent events
-	parkStatement    statement = "park"    // of a refused event
-	markStatement    statement = "mark"    // of a delivered event, in the inbox
-	takeStatement    statement = "take"    // of a parked event, in the inbox
-	asideStatement   statement = "aside"   // a failed event is parked in the inbox
-	buryStatement    statement = "bury"    // a failed event is dead-lettered
-	leaseStatement   statement = "lease"   // of a call
-	outcomeStatement statement = "outcome" // of a call
-	appendStatement  statement = "append"  // to the log
-	fetchStatement   statement = "fetch"   // from the log
-	cursorStatement  statement = "cursor"  // is taken
-	saveStatement    statement = "save"    // of a cursor
-	replayStatement  statement = "replay"
-	purgeStatement   statement = "purge"
-	cleanStatement   statement = "clean" // of the outbox
-	placeStatement   statement = "place" // stores the progress of a reconciliation
-	anyStatement     statement = "any"
+	beginStatement      statement = "begin"
+	insertStatement     statement = "insert"  // events into the outbox
+	claimStatement      statement = "claim"   // of shards
+	readStatement       statement = "read"    // of the outbox
+	receiptStatement    statement = "receipt" // of sent events
+	parkStatement       statement = "park"    // of a refused event
+	markStatement       statement = "mark"    // of a delivered event, in the inbox
+	takeStatement       statement = "take"    // of a parked event, in the inbox
+	asideStatement      statement = "aside"   // a failed event is parked in the inbox
+	deadLetterStatement statement = "bury"    // a failed event is dead-lettered
+	leaseStatement      statement = "lease"   // of a call
+	outcomeStatement    statement = "outcome" // of a call
+	appendStatement     statement = "append"  // to the log
+	fetchStatement      statement = "fetch"   // from the log
+	cursorStatement     statement = "cursor"  // is taken
+	saveStatement       statement = "save"    // of a cursor
+	replayStatement     statement = "replay"
+	purgeStatement      statement = "purge"
+	cleanStatement      statement = "clean" // of the outbox
+	placeStatement      statement = "place" // stores the progress of a reconciliation
+	anyStatement        statement = "any"
 )
 
 const commitOf = "commit of "
@@ -155,7 +155,7 @@ var marks = []struct {
 	{insertStatement, []string{".outbox (event_id, topic, kind"}},
 	{insertStatement, []string{".outbox (topic, event_id, event_type"}},
 	{asideStatement, []string{"place as materialized", "nullif($9::text, '')", "parked as ("}},
-	{buryStatement, []string{"'dead', $5::integer, 1"}},
+	{deadLetterStatement, []string{"'dead', $5::integer, 1"}},
 	{leaseStatement, []string{".take_call($3"}},
 	{outcomeStatement, []string{".external_effect e", "when event.erased"}},
 	{appendStatement, []string{".append_log($1"}},
