@@ -18,7 +18,7 @@ type version struct {
 	eventType string
 }
 
-// eventInTopic is an event in a topic.
+// eventInTopic is the key by which duplicates are found.
 type eventInTopic struct{ topic, eventID string }
 
 // lastRecord is the latest record of an event in a topic.

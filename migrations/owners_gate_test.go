@@ -23,7 +23,7 @@ type install struct {
 	owner, deploy, reader string
 }
 
-// newInstall has no tables yet. An administrator has given the schema to the owner, which has no right on the database.
+// newInstall has no tables yet. An administrator has given the schema to the owner, which has no privilege on the database.
 func newInstall(t *testing.T, schema string) *install {
 	t.Helper()
 	admin, dsn := testkit.Database(t)

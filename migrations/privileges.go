@@ -23,7 +23,7 @@ var extendPrivilegesSQL string
 
 // extendPrivileges returns the SQL that follows the migrations between two versions, and gives the privileges on what they have added.
 //
-// It also gives PUBLIC and the owner what they lack from earlier migrations. A named role gets a right only once, so that an
+// It also gives PUBLIC and the owner what they lack from earlier migrations. A named role gets a privilege only once, so that an
 // administrator can revoke it.
 func (m *migrator) extendPrivileges(from, to int) string {
 	all := addedBy(m.scripts[lastWithoutPrivileges:to])

@@ -17,7 +17,7 @@ import (
 // lastGranted is the last version whose upgrade needed grants. testdata/grants_42.sql has those grants.
 const lastGranted = 42
 
-// If this fails after you have added a right on an existing table or column, let a migration give it to the roles with its purpose's mark.
+// If this fails after you have added a privilege on an existing table or column, let a migration give it to the roles with its purpose's mark.
 func TestAnUpgradeNeedsNoGrants(t *testing.T) {
 	t.Parallel()
 	db, dsn := databaseAt(t, lastGranted)

@@ -155,8 +155,8 @@ func (c *cuts) leave(binding []difference, asOf time.Time) {
 	for _, d := range binding {
 		*d.rows.cut(c) = nil
 		// The other cleaner keeps an event with a recent duplicate, so that its inbox rows stay for the longer window.
-		if window := asOf.Add(-d.age); d.rows == inboxRows && d.age != Forever && window.Before(c.duplicates) {
-			c.duplicates = window
+		if window := asOf.Add(-d.age); d.rows == inboxRows && d.age != Forever && window.Before(c.resent) {
+			c.resent = window
 		}
 	}
 }
@@ -167,7 +167,7 @@ func (p *pass) probe(ctx context.Context, planned cuts, rows *rowKind, parts []p
 		err := postgres.QueryRow(ctx, p.db, p.query(discardedBeforeSQL), planned.parked).Scan(&found)
 		return found, err
 	}
-	probe := &pass{Cleaner: p.Cleaner, policy: p.policy, log: p.log, dry: true, probing: true, cuts: cuts{duplicates: planned.duplicates, parked: planned.parked}, result: newResult()}
+	probe := &pass{Cleaner: p.Cleaner, policy: p.policy, log: p.log, dry: true, probing: true, cuts: cuts{resent: planned.resent, parked: planned.parked}, result: newResult()}
 	probe.result.AsOf = p.result.AsOf
 	*rows.cut(&probe.cuts) = *rows.cut(&planned)
 	// A probe that fails cannot rule such a row out. Its error is about rows that stay anyway, so it must not end the pass.

@@ -126,7 +126,7 @@ func (p *pass) verdictArguments(more ...any) []any {
 	if p.cuts.parked == nil {
 		parked = "-infinity"
 	}
-	return append([]any{p.belowFloor(*p.cuts.outbox), parked, p.cuts.duplicates}, more...)
+	return append([]any{p.belowFloor(*p.cuts.outbox), parked, p.cuts.resent}, more...)
 }
 
 // beforeDelete calls Referenced, writes the archive, and reports whether the events must stay. Archiving an event that stays is

@@ -77,9 +77,9 @@ type pass struct {
 type cuts struct {
 	outbox, parked, inbox, duplicates, audit, replays, effects, findings *time.Time
 
-	// duplicates is the earlier of the inbox and outbox cuts. An event with a duplicate sent after it stays, which keeps the inbox row that
+	// resent is the earlier of the inbox and outbox cuts. An event with a duplicate sent after it stays, which keeps the inbox row that
 	// recognises the duplicate.
-	duplicates time.Time
+	resent time.Time
 }
 
 // run cleans the outbox last, so that PlanAsOf, which deletes nothing, gives the same counts. The next pass deletes the inbox rows and
@@ -151,10 +151,10 @@ func (p *pass) readCuts(ctx context.Context) error {
 	for i := range times {
 		*places[i] = &times[i]
 	}
-	p.result.AsOf, p.cuts.duplicates = times[0], times[0]
+	p.result.AsOf, p.cuts.resent = times[0], times[0]
 	for _, cut := range []*time.Time{p.cuts.outbox, p.cuts.inbox} {
-		if cut != nil && cut.Before(p.cuts.duplicates) {
-			p.cuts.duplicates = *cut
+		if cut != nil && cut.Before(p.cuts.resent) {
+			p.cuts.resent = *cut
 		}
 	}
 	return nil

@@ -46,8 +46,8 @@ func TestOnlyARightWithoutWhichEventsStopCounts(t *testing.T) {
 	relay, consumer := setup.Uses{Relay: true}, setup.Uses{Consumer: true}
 	with := func(f setup.Features) setup.Uses { return setup.Uses{Consumer: true, Features: f} }
 	for _, c := range []struct {
-		right, named    string
-		user, bystander setup.Uses
+		privilege, named string
+		user, bystander  setup.Uses
 	}{
 		{"update (claimed_by) on millrace.inbox", `UPDATE on "millrace".inbox (claimed_by):`, consumer, relay},
 		{"usage on millrace.inbox_sequence", "inbox_sequence", consumer, relay},
@@ -61,11 +61,11 @@ func TestOnlyARightWithoutWhichEventsStopCounts(t *testing.T) {
 		{"insert on millrace.inbox_offset", "inbox_offset", setup.Uses{Consumer: true, Offsets: true}, consumer},
 		{"usage on schema millrace", "USAGE on millrace", consumer, setup.Uses{}},
 	} {
-		testkit.Exec(t, db, "revoke "+c.right+" from "+name)
+		testkit.Exec(t, db, "revoke "+c.privilege+" from "+name)
 		require.ErrorContains(t, fault(t, role, c.user), c.named)
 		require.ErrorContains(t, fault(t, role, c.user), "millrace migrate grants --")
-		require.NoError(t, fault(t, role, c.bystander), c.right)
-		testkit.Exec(t, db, "grant "+c.right+" to "+name)
+		require.NoError(t, fault(t, role, c.bystander), c.privilege)
+		testkit.Exec(t, db, "grant "+c.privilege+" to "+name)
 	}
 	testkit.Exec(t, db, "revoke select on millrace.audit, millrace.ledger_run from "+name) // only the metrics read them
 	testkit.Exec(t, db, "revoke execute on function millrace.read_recent from "+name)
@@ -159,5 +159,5 @@ func TestMissingPrivilegesOnPresenceAreLoggedOnceWithTheirGrantAndAreNoError(t *
 	require.Empty(t, logOfTwoLooks())
 
 	testkit.Exec(t, db, "revoke all on millrace.process_presence, millrace.audit from "+name)
-	require.Len(t, logOfTwoLooks()[watermill.ErrorLogLevel], 1, "the lack of another right is still an error")
+	require.Len(t, logOfTwoLooks()[watermill.ErrorLogLevel], 1, "the lack of another privilege is still an error")
 }

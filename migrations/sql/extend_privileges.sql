@@ -1,5 +1,5 @@
 -- Gives the privileges on added objects, so that an upgrade needs no grants. It leaves out what does not exist yet, and what the
--- connected role does not own. Nobody may pass a right on.
+-- connected role does not own. Nobody may pass a privilege on.
 do $$
 declare
   heir constant oid := (select relowner from pg_class where oid = to_regclass('{{schema}}.outbox'));
@@ -37,7 +37,7 @@ begin
            ) o (id, owner, acl)
      where w.grantee <> o.owner and pg_has_role(o.owner, 'usage')
        and not exists (select from aclexplode(o.acl) g where g.grantee = w.grantee and g.privilege_type = w.privilege)
-     order by w.part -- a right on a table comes first, because it covers the columns
+     order by w.part -- a privilege on a table comes first, because it covers the columns
   loop
     continue when r.part <> '' and not exists (
       select from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attname = r.part

@@ -22,7 +22,7 @@ const (
 )
 
 // coordinators checks that Kafka serves the consumers' groups. It precedes the checks of those groups, so that they begin after an
-// election. It fails for a refusal that outlasts an election. A missing right is only a warning, because the consumer may have another login.
+// election. It fails for a refusal that outlasts an election. A missing privilege is only a warning, because the consumer may have another login.
 func (e *examination) coordinators(ctx context.Context) Result {
 	var groups []string
 	err := e.within(ctx, func(ctx context.Context) (err error) {

@@ -37,11 +37,11 @@ func (e *examination) ownerLacks(ctx context.Context, strays []objects.Stray) []
 	}
 	var needed []privilege.Privilege
 	for _, purpose := range []migrations.Purpose{migrations.Writer, migrations.Relay, migrations.Consumer, migrations.Retention, migrations.Reconcile} {
-		for _, right := range privilege.Of(purpose) {
-			object, _, _ := strings.Cut(right.Object, "(")
+		for _, required := range privilege.Of(purpose) {
+			object, _, _ := strings.Cut(required.Object, "(")
 			onStray := slices.ContainsFunc(strays, func(s objects.Stray) bool { return s.Name == object })
 			if onStray && object != setup.PresenceTable {
-				needed = append(needed, right)
+				needed = append(needed, required)
 			}
 		}
 	}

@@ -187,7 +187,7 @@ func Watch(ctx context.Context, current func() *Check, await func(context.Contex
 	}
 }
 
-// AwaitRelay looks once, and then for as long as a relay's start would fail for want of a right or a function. It returns an error
+// AwaitRelay looks once, and then for as long as a relay's start would fail for want of a privilege or a function. It returns an error
 // only if ctx ends that wait. It does not wait for a schema without tables, which may be a wrong address.
 func (c *Check) AwaitRelay(ctx context.Context) error {
 	for {

@@ -9,7 +9,7 @@ import (
 )
 
 // Uses says what a process does in the database. Writing and upkeep are not among it: a write returns its error to the caller, and
-// upkeep logs a missing right while events flow.
+// upkeep logs a missing privilege while events flow.
 type Uses struct {
 	Relay, Consumer bool
 	Offsets         bool // the consumers store Kafka's offsets
@@ -27,7 +27,7 @@ type Features struct {
 	RetryClocks bool // a consumer retries parked events for a time, which it keeps in inbox_call
 }
 
-// These objects are named without a function's arguments. A right on any object that no list names is one that events need.
+// These objects are named without a function's arguments. A privilege on any object that no list names is one that events need.
 var (
 	ofOffsets = strings.Fields("inbox_offset inbox_identity inbox_purged inbox_skip")
 	ofLog     = strings.Fields("outbox_log inbox_cursor append_log read_log start_cursor require_broker require_anchor log_end")

@@ -75,7 +75,7 @@ func Count(h lab.History) Counts {
 	return counts
 }
 
-// eventInTopic is an event in a topic.
+// eventInTopic is the key by which duplicates are found.
 type eventInTopic struct{ topic, eventID string }
 
 // place is an event in a consumer.

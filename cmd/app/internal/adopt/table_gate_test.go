@@ -72,7 +72,7 @@ func TestOldWritersNeverFailAndTheirMessagesArriveUnchanged(t *testing.T) {
 	reused := entry("named")
 	reused.Payload = []byte("another event")
 
-	role := testkit.Role(t, s.dsn) // without any right in Millrace's schema
+	role := testkit.Role(t, s.dsn) // without any privilege in Millrace's schema
 	s.exec("grant insert on " + table + " to " + role + "; grant usage on all sequences in schema public to " + role)
 	tx, err := testkit.Open(t, "pgx", testkit.Login(t, s.dsn, role, testkit.RolePassword)).Begin()
 	require.NoError(t, err)

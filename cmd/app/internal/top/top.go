@@ -68,7 +68,7 @@ var errDone = errors.New("done")
 
 func show(ctx context.Context, a *command.App, s *sampler, interval time.Duration, once bool) error {
 	first := s.sample(ctx)
-	if first.databaseErr != nil { // a missing right would otherwise be a screen of question marks
+	if first.databaseErr != nil { // a missing privilege would otherwise be a screen of question marks
 		return first.databaseErr
 	}
 	a.Progress().Finish()

@@ -1,5 +1,5 @@
 -- Chooses the write with which this session can wait for the synchronous standby. await_standby.go has the writes.
--- Every role may emit a message, even in a read-only transaction. Where that right is revoked, the others serve a writer and a relay.
+-- Every role may emit a message, even in a read-only transaction. Where that privilege is revoked, the others serve a writer and a relay.
 -- A role that may make none gets the message too, so that the server's refusal names the missing privilege.
 -- One row: the name of the write, or '' if commits wait for no standby.
 select case
