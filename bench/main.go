@@ -67,7 +67,7 @@ func parsers() map[string]func([]string) (queueOptions, error) {
 	return map[string]func([]string) (queueOptions, error){
 		"queues":     parseQueues,
 		"ordered":    parseOrdered,
-		"publish":    parsePubSub("publish", timeCalls, nameMillrace, nameSharded, nameSQL, nameKafka),
+		"publish":    parsePubSub("publish", timeCalls, nameMillrace, nameSharded, nameSQL, nameKafka, nameAdapter, nameSQLOnPQ),
 		"chain":      parsePubSub("chain", timeChain, nameMillrace, nameSharded, nameKafka, nameOutbox),
 		"end-to-end": parseEndToEnd,
 	}

@@ -35,7 +35,7 @@ func parseOrdered(args []string) (queueOptions, error) {
 	return o, o.validateDistance()
 }
 
-// orderedContenders are a Watermill service whose handler writes through its own pool, and the two stages of its move.
+// orderedContenders are a Watermill service whose handler writes through its own pool, and the same service in both of Millrace's modes.
 func orderedContenders() (all []queueContender) {
 	for _, broker := range []struct {
 		name, peer string
@@ -71,7 +71,7 @@ func orderedContenders() (all []queueContender) {
 				1, movedService{kafka: broker.kafka}.open, peer, withIDs)
 		}
 	}
-	return all
+	return append(all, cqrsContenders()...)
 }
 
 // actsOn reports whether the turn's handler inserts a row for the nth event.
@@ -162,7 +162,7 @@ func openKafkaWithIDs(ctx context.Context, t *queueTurn) (queue, error) {
 }
 
 // movedService is the same service on Millrace. Its backlog is relayed first, so its rate is the consumer's alone.
-type movedService struct{ kafka, noTransaction bool }
+type movedService struct{ kafka, noTransaction, cqrs bool }
 
 func (m movedService) open(ctx context.Context, t *queueTurn) (queue, error) {
 	if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
@@ -191,6 +191,10 @@ func (m movedService) open(ctx context.Context, t *queueTurn) (queue, error) {
 }
 
 func (m movedService) consume(t *queueTurn, p *pipeline.Pipeline, logger watermill.LoggerAdapter) (queue, error) {
+	if m.cqrs {
+		run, err := t.onCQRS(p, logger)
+		return queue{run: run, close: p.Close}, err
+	}
 	if !m.noTransaction {
 		run, err := t.onOwnRouter(p, handlers.ConsumerConfig{}, logger)
 		return queue{run: run, close: p.Close}, err
@@ -212,7 +216,8 @@ func (t *queueTurn) writeKeyed(p *pipeline.Pipeline) func(ctx context.Context, n
 		}
 		return p.JoinTx(ctx, func(ctx context.Context, _ *sql.Tx) error {
 			for _, msg := range messages {
-				msg.Metadata = message.Metadata{event.PartitionKeyKey: msg.Metadata[event.AggregateIDKey]}
+				msg.Metadata.Set(event.PartitionKeyKey, msg.Metadata[event.AggregateIDKey])
+				delete(msg.Metadata, event.AggregateIDKey)
 				msg.SetContext(ctx)
 			}
 			return p.Outbox().Publish(t.topic, messages...)

@@ -17,11 +17,11 @@ func smallOrdered(t *testing.T) queueOptions {
 	return o
 }
 
-func TestBothStagesOfAMoveKeepATopicInOrder(t *testing.T) {
+func TestBothModesKeepATopicInOrder(t *testing.T) {
 	r, err := compareQueues(t.Context(), smallOrdered(t), t.Logf)
 	require.NoError(t, err)
 	require.False(t, r.trouble())
-	require.Len(t, r.Ratios, 10, "two stages, two brokers and two handlers; the second stage on Kafka has two peers")
+	require.Len(t, r.Ratios, 11, "two modes, two brokers and two handlers; the transactional mode on Kafka has two peers; cqrs")
 	for _, one := range r.Ratios {
 		require.Positive(t, one.EventsPerSecond[0], one.Contender)
 	}

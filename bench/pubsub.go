@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/handlers"
 	"github.com/millrace-go/millrace/migrations"
+	"github.com/millrace-go/millrace/outbox"
 	"github.com/millrace-go/millrace/pipeline"
 )
 
@@ -23,9 +25,13 @@ const (
 	nameKafka  = "watermill-kafka"
 	nameSQL    = "watermill-sql"
 	nameOutbox = "watermill-outbox"
+
+	// These two are the publisher of watermill-sql/v3 on lib/pq: with Millrace's SchemaAdapter, and with its own schema.
+	nameAdapter = "millrace-adapter-pq"
+	nameSQLOnPQ = "watermill-sql-pq"
 )
 
-// pubSub is the publisher and the subscribers of a Watermill service, before a move or in its first stage.
+// pubSub is the publisher and the subscribers of a Watermill service, before a move or in at-least-once mode.
 type pubSub struct {
 	message.Publisher
 
@@ -101,9 +107,28 @@ func (t *queueTurn) openPubSub(ctx context.Context) (pubSub, error) {
 	case nameSQL:
 		publisher, subscriber, err := t.stockSQL()
 		return pubSub{Publisher: publisher, close: subscriber.Close}, err
+	case nameAdapter:
+		if err := migrations.Up(ctx, t.db, migrations.Config{}); err != nil {
+			return pubSub{}, err
+		}
+		return t.sqlOnPQ(wsql.PublisherConfig{SchemaAdapter: outbox.SchemaAdapter{}}, logger)
+	case nameSQLOnPQ:
+		return t.sqlOnPQ(wsql.PublisherConfig{SchemaAdapter: wsql.DefaultPostgreSQLSchema{}, AutoInitializeSchema: true}, logger)
 	default:
 		return t.atLeastOnce(ctx, logger)
 	}
+}
+
+func (t *queueTurn) sqlOnPQ(config wsql.PublisherConfig, logger watermill.LoggerAdapter) (pubSub, error) {
+	db, err := t.openDB(driverPQ)
+	if err != nil {
+		return pubSub{}, err
+	}
+	publisher, err := wsql.NewPublisher(db, config, logger)
+	if err != nil {
+		return pubSub{}, errors.Join(err, db.Close())
+	}
+	return pubSub{Publisher: publisher, close: db.Close}, nil
 }
 
 func (t *queueTurn) atLeastOnce(ctx context.Context, logger watermill.LoggerAdapter) (pubSub, error) {
@@ -128,7 +153,7 @@ type pubSubResults struct {
 	Peer string `json:"peer,omitempty"`
 }
 
-// trouble is false, because a lost or doubled event ends the comparison with an error.
+// trouble is false, because a lost or duplicated event ends the comparison with an error.
 func (pubSubResults) trouble() bool { return false }
 
 // show also divides figures of the same run.

@@ -278,10 +278,11 @@ func (t *queueTurn) produceBacklog(ctx context.Context) error {
 		}
 		records := make([]*kgo.Record, len(messages))
 		for i, msg := range messages {
-			key := []byte(msg.Metadata.Get(event.AggregateIDKey))
-			records[i] = &kgo.Record{Topic: t.topic, Key: key, Value: msg.Payload, Headers: []kgo.RecordHeader{
-				{Key: wkafka.UUIDHeaderKey, Value: []byte(msg.UUID)}, {Key: event.AggregateIDKey, Value: key},
-			}}
+			headers := []kgo.RecordHeader{{Key: wkafka.UUIDHeaderKey, Value: []byte(msg.UUID)}}
+			for name, value := range msg.Metadata {
+				headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+			}
+			records[i] = &kgo.Record{Topic: t.topic, Key: []byte(msg.Metadata[event.AggregateIDKey]), Value: msg.Payload, Headers: headers}
 		}
 		return t.admin.ProduceSync(ctx, records...).FirstErr()
 	})
@@ -297,6 +298,9 @@ func (t *queueTurn) newMessages(numbers []int) ([]*message.Message, error) {
 		}
 		messages[i] = message.NewMessage(eventID(n), encoded)
 		messages[i].Metadata.Set(event.AggregateIDKey, c.Order)
+		if t.eventsPerEffect > 1 {
+			messages[i].Metadata.Set(cqrsNameKey, t.cqrsName(n))
+		}
 	}
 	return messages, nil
 }
