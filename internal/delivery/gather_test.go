@@ -104,7 +104,7 @@ func TestGroups(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := &table{began: time.Now()}
-				b.gatherer = gather.New(b.write)
+				b.gatherer = gather.New(b.write, 0)
 				c.play(t, b)
 				b.running.Wait()
 				require.Equal(t, c.want, strings.Join(b.log, ", "))

@@ -54,7 +54,7 @@ func AwaitSkips(ctx context.Context) error {
 	return nil
 }
 
-// GatherOr records a simple skip together with others. For any other event, it waits for the earlier skips of the key, and then calls alone.
+// GatherOr records a simple skip together with others. For any other event, it calls alone, behind the earlier skips of the key.
 func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 	position := transport.KeyPositionOf(d.ctx)
 	if position == nil || !c.config.KeyQueues { // only a subscriber with key queues lets a message step aside
@@ -76,9 +76,12 @@ func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 			return c.finishGathered(d, m, before, position.Spare, eventType, alone)
 		}
 	}
-	if err := AwaitSkips(d.ctx); err != nil {
+	carried, err := c.CarrySkips(d.ctx)
+	if err != nil {
 		return err
 	}
+	defer carried.End(d.ctx)
+	d.Carried = carried
 	return alone(d)
 }
 
@@ -108,7 +111,9 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Perm
 	if mustRedeliver {
 		return ErrOutOfOrder
 	}
-	if d.StatementPermits == nil { // they are the same semaphore, so a delivery that held both could wait for itself
+	isAwaited := written && m.InLoad() // by the event that has carried it, which holds a worker and its permits
+	// StatementPermits are the same semaphore, so a delivery that held both could wait for itself.
+	if d.StatementPermits == nil && !isAwaited {
 		select {
 		case permits <- struct{}{}:
 			defer permits.Give()
@@ -120,7 +125,7 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Perm
 		c.config.Routes.skips.noteSkipped(eventType)
 		err = c.reportSkip(d)
 	}
-	if !written || err != nil { // after a panic in reportSkip, the usual steps deal with the event
+	if !written || err != nil && !isAwaited { // after a panic in reportSkip, the usual steps deal with the event
 		err = alone(d)
 	}
 	keyMayContinue = inOrder && err == nil

@@ -9,7 +9,8 @@ package delivery
 //     record of a call proves such an attempt too, even if the event has no inbox row yet.
 //
 // Two shortcuts make the usual case cheaper:
-//   - Skips that no middleware must see need no transaction, and share one INSERT (join).
+//   - Skips that no middleware must see need no transaction, and share one INSERT (join), or the transaction of the next
+//     handled event (carried_skips.go).
 //   - A skip in a transaction would cost an INSERT of the inbox row, and an UPDATE that marks it. To save the UPDATE, the skip is presumed:
 //     the row is inserted as a skip at once. If middleware then drops the event or leads it to a handler, unrouted.go corrects the row.
 
@@ -17,6 +18,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -34,6 +36,9 @@ import (
 // one message at a time, each skip would wait for the whole time.
 const gatherTime = 100 * time.Millisecond
 
+// lingerTime is how long a skip waits at least. The records behind it need that time to arrive, even if they were fetched long ago.
+const lingerTime = 5 * time.Millisecond
+
 type (
 	gatherer = gather.Gatherer[roster.Arrival]
 	gathered = gather.Member[roster.Arrival]
@@ -50,6 +55,10 @@ type skips struct {
 	consumer string
 	process  *roster.Process // knows the routes of the consumer's other processes
 	gatherer *gatherer       // combines the rows of skips into one INSERT
+
+	// CarriedSkips.insert sets these.
+	carryPaused atomic.Pointer[time.Time] // when it has last left a skip out
+	strictLevel atomic.Bool               // the handlers' transactions are above read committed, and can carry no skips
 }
 
 func newSkips(routes route.Table, topic string, logger watermill.LoggerAdapter) *skips {
@@ -57,7 +66,7 @@ func newSkips(routes route.Table, topic string, logger watermill.LoggerAdapter) 
 }
 
 func (s *skips) declare(consumer string, process *roster.Process) {
-	s.consumer, s.process, s.gatherer = consumer, process, gather.New(s.insertSkips)
+	s.consumer, s.process, s.gatherer = consumer, process, gather.New(s.insertSkips, lingerTime)
 }
 
 // record notes in tx that events are skipped. It returns routedElsewhere or routeRemoved if an event must not be skipped. A process that

@@ -24,6 +24,8 @@ type Rules struct {
 	AwaitsReplays bool
 	// KeepsEveryUUID stores the UUID of a failed event whenever its row has another id.
 	KeepsEveryUUID bool
+	// AwaitsSkips makes an event wait for the commit of its key's earlier skips. Otherwise its transaction may carry their rows.
+	AwaitsSkips bool
 }
 
 // Way lets a caller take part in a delivery, at four points. Embed Direct, and replace the methods that must differ.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"database/sql"
 	_ "embed"
+	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lib/pq"
@@ -21,6 +23,12 @@ const (
 
 //go:embed sql/insert_skips.sql
 var insertSkipsSQL string
+
+// carrySkipsSQL leaves the limits of the handler's transaction as they are. It still names their parameters, which need a type.
+var carrySkipsSQL = strings.Replace(insertSkipsSQL, "{{limits}}", "$1::text, $2::text", 1)
+
+// ErrStrictLevel means that a transaction is above read committed. Its snapshot could lack a process that has just declared a route.
+var ErrStrictLevel = errors.New("the transaction is above read committed")
 
 // Arrival is a Kafka record that a process has no route for.
 type Arrival struct {
@@ -50,23 +58,39 @@ func (p *Process) InsertsSkip(consumer, topic string, e Unrouted) bool {
 func (p *Process) InsertSkips(ctx context.Context, consumer, topic string, events []Arrival) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, postgres.SettleTimeout)
 	defer cancel()
-	rows, types, otherIDs := columns.For(len(events)), make(pq.StringArray, len(events)), make(pq.StringArray, len(events))
-	for i, e := range events {
-		rows.Set(i, e.EventID, e.Delivery, true, e.Payload)
-		types[i], otherIDs[i] = e.Type, e.OtherID
-	}
-	var inserted pq.StringArray
+	var inserted []string
 	err := p.atReadCommitted(ctx, func(on postgres.Querier) (ran bool, err error) {
-		err = postgres.QueryRow(ctx, on, postgres.Statement(insertSkipsSQL, p.schema),
-			postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(skipsLockTimeout), consumer, topic,
-			rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes, otherIDs,
-			pq.Array(p.predecessors(consumer, topic))).Scan(&ran, &inserted)
+		inserted, ran, err = p.insertSkips(ctx, on, insertSkipsSQL, consumer, topic, events)
 		return ran, err
 	})
 	if err = postgres.Confirmed(ctx, err); err != nil {
 		return nil, err
 	}
 	return inserted, nil
+}
+
+// InsertSkipsIn works like InsertSkips in a handler's transaction, and returns the ids that it has inserted.
+func (p *Process) InsertSkipsIn(ctx context.Context, tx *sql.Tx, consumer, topic string, events []Arrival) ([]string, error) {
+	inserted, ran, err := p.insertSkips(ctx, tx, carrySkipsSQL, consumer, topic, events)
+	if err == nil && !ran {
+		return nil, ErrStrictLevel
+	}
+	return inserted, err
+}
+
+func (p *Process) insertSkips(
+	ctx context.Context, on postgres.Querier, template, consumer, topic string, events []Arrival,
+) (inserted pq.StringArray, readCommitted bool, err error) {
+	rows, types, otherIDs := columns.For(len(events)), make(pq.StringArray, len(events)), make(pq.StringArray, len(events))
+	for i, e := range events {
+		rows.Set(i, e.EventID, e.Delivery, true, e.Payload)
+		types[i], otherIDs[i] = e.Type, e.OtherID
+	}
+	err = postgres.QueryRow(ctx, on, postgres.Statement(template, p.schema),
+		postgres.Milliseconds(postgres.SettleTimeout), postgres.Milliseconds(skipsLockTimeout), consumer, topic,
+		rows.IDs, types, rows.Partitions, rows.Offsets, rows.Times, rows.PayloadHashes, rows.KeyHashes, otherIDs,
+		pq.Array(p.predecessors(consumer, topic))).Scan(&readCommitted, &inserted)
+	return inserted, readCommitted, err
 }
 
 // atReadCommitted spends BEGIN and COMMIT only once the statement has refused to run at the sessions' default level.

@@ -25,6 +25,9 @@ import (
 // rowTime is how long a row waits for those of later events.
 const rowTime = 50 * time.Millisecond
 
+// noLingering suits rowTime, which counts from the ack and so has never passed before a row joins.
+const noLingering = 0
+
 var errNoRow = errors.New("the inbox has neither taken the row nor has it: look for a trigger or a policy on that table")
 
 var rowsFail = outage.Lines{
@@ -46,7 +49,7 @@ type rowWriter struct {
 
 func newRowWriter(inserter *inserter, databaseOutage *delivery.Outage) *rowWriter {
 	w := &rowWriter{inserter: inserter, table: inserter.table, outage: databaseOutage}
-	w.shared = gather.New(w.insertTogether)
+	w.shared = gather.New(w.insertTogether, noLingering)
 	return w
 }
 

@@ -88,6 +88,7 @@ func NewSubscription(config Config) (*Subscription, error) {
 		config.Timeout = delivery.NoLimit
 	}
 	config.Rules = delivery.Rules{
+		AwaitsSkips:     true, // the handler has no transaction of the inbox
 		LogsEachParking: true, // Watermill would log each failure too
 		DayEndsWaits:    true,
 		KeylessOvertake: true,          // the user has chosen Park so that the topic continues

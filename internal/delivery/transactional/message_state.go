@@ -22,11 +22,12 @@ type messageState struct {
 	delivery.Direct
 
 	subscription *Subscription
-	handover     delivery.Handover   // the subscriber's message, and the router's copy of it
-	transit      lostcontext.Transit // counts the copy until it reaches the middleware, in case it loses its context
-	verdict      verdict             // whether the router's ack counts
-	changes      outerChanges        // used only by the pipeline's Middleware
-	chain        chainNotes          // used only by a user's own chain
+	handover     delivery.Handover      // the subscriber's message, and the router's copy of it
+	transit      lostcontext.Transit    // counts the copy until it reaches the middleware, in case it loses its context
+	verdict      verdict                // whether the router's ack counts
+	carried      *delivery.CarriedSkips // the earlier skips of the message's key, or nil
+	changes      outerChanges           // used only by the pipeline's Middleware
+	chain        chainNotes             // used only by a user's own chain
 
 	served  atomic.Bool  // the pipeline's Middleware has got the message
 	effects atomic.Int32 // the handlers that are running in their transaction
@@ -34,10 +35,11 @@ type messageState struct {
 }
 
 // newMessageState returns the state of a subscriber's message, with a copy of that message for the router.
-func newMessageState(s *Subscription, delivered *message.Message) *messageState {
+func newMessageState(s *Subscription, delivered *message.Message, carried *delivery.CarriedSkips) *messageState {
 	ctx := delivered.Context()
 	state := &messageState{
 		subscription: s,
+		carried:      carried,
 		handover:     delivery.Handover{Consumer: s.config.Name, Delivered: delivered, Sent: delivered.Copy()},
 		verdict:      verdict{ended: ctx.Done(), lost: s.lost, returned: make(chan struct{}, 1)},
 	}

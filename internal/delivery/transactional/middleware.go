@@ -53,7 +53,7 @@ func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 		state := stateOf(msg.Context())
 		original := state.changes.undo(msg, state.handover.Delivered)
 		d := delivery.New(original)
-		d.Way = state
+		d.Way, d.Carried = state, state.carried
 		err := core.Run(&d)
 		state.verdict.noteRecorded(d.IsSettled())
 		passOnPoisonMark(original, msg)
@@ -78,6 +78,7 @@ func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFu
 	}
 	// Before the first event, warn if the consumer's inbox rows are under the handler's name, where no duplicate would be found.
 	s.compared.Do(func() { s.compareNames(d.Context()) })
+	s.hasMiddleware.Store(true)
 	state.enter()
 	defer state.leave()
 	_, err := chain(msg)

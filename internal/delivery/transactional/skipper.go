@@ -4,6 +4,8 @@ package transactional
 // front of the router skips them.
 
 import (
+	"context"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/millrace-go/millrace/internal/delivery"
@@ -31,8 +33,19 @@ func (s *Subscription) Skip(routes *delivery.Routes, handler message.HandlerFunc
 	return err
 }
 
-// take skips the message's event, unless the router must get it. In both cases, it keeps the order of the event's key. An error means that
-// the message must be delivered again.
+// carry keeps a message for the router behind the earlier skips of its key. Only the pipeline's Middleware can carry their rows, so
+// without it, carry waits for their commit. k may be nil.
+func (k *skipper) carry(ctx context.Context, hasMiddleware bool) (*delivery.CarriedSkips, error) {
+	switch {
+	case k == nil:
+		return nil, nil
+	case hasMiddleware:
+		return k.core.CarrySkips(ctx)
+	}
+	return nil, delivery.AwaitSkips(ctx)
+}
+
+// take skips the message's event, unless the router must get it. An error means that the message must be delivered again.
 func (k *skipper) take(msg *message.Message, consumer string) (forRouter bool, err error) {
 	look := delivery.New(msg.CopyWithContext()) // the router's middleware must get a wanted message as it arrived
 	if _, err := k.identify(look.Message); err != nil {
@@ -40,7 +53,7 @@ func (k *skipper) take(msg *message.Message, consumer string) (forRouter bool, e
 	}
 	look.Identify(consumer)
 	if !k.routes.Skips(&look) {
-		return true, delivery.AwaitSkips(msg.Context())
+		return true, nil
 	}
 	msg.UUID, msg.Metadata, msg.Payload = look.Message.UUID, look.Message.Metadata, look.Message.Payload
 	d := delivery.New(msg) // only the subscriber's own message can step aside

@@ -71,6 +71,8 @@ type Subscription struct {
 
 	// mistake is why the chain has last refused an event, until the inbox records one again.
 	mistake atomic.Pointer[error]
+	// hasMiddleware is true once a message has reached the pipeline's Middleware.
+	hasMiddleware atomic.Bool
 
 	compared                                 sync.Once  // runs compareNames for the first message
 	undelivered, unrecorded, panics, misfits outage.Log // each limits how often one kind of failure is logged
@@ -138,7 +140,14 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		return
 	}
 	ctx = msg.Context()
-	state := newMessageState(s, msg)
+	carried, err := s.skipper.carry(ctx, s.hasMiddleware.Load())
+	if err != nil { // an earlier event of the key comes again first
+		delivery.ReturnUUID(msg)
+		msg.Nack()
+		return
+	}
+	defer carried.End(ctx)
+	state := newMessageState(s, msg, carried)
 	// If the handler must get one event at a time, wait for the topic's permit here. A later wait would use up the router's Timeout.
 	endReservation, err := s.config.ReserveTopicPermit(ctx, &state.handover, fromInbox)
 	if err != nil {

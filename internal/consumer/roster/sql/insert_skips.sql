@@ -1,4 +1,4 @@
--- Inserts the rows of skipped events, as a transaction of its own. It leaves out an event whose key is blocked, whose type a live
+-- Inserts the rows of skipped events, by itself or before a handler. It leaves out an event whose key is blocked, whose type a live
 -- process has a route for, or that has the record of a call or a row under its other id, and the later events of that key. It also
 -- leaves out an event that has a row. Above read committed it inserts nothing.
 -- Rows go in id order, like those of a batch, so the two cannot deadlock. A crash note ends with its event's skip.

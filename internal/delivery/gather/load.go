@@ -1,0 +1,65 @@
+package gather
+
+import (
+	"context"
+	"slices"
+)
+
+// Load is members of one key that have left their group, because the key's next message writes their rows in its own transaction. They
+// wait in Written until End. A Load is not safe for concurrent use.
+type Load[Row any] struct {
+	Rows []Row // in the order of the key
+
+	gatherer *Gatherer[Row]
+	group    group[Row]
+}
+
+// Take removes last and the earlier members of its key from the open group. The load is nil if last is no member of that group.
+// earlier is the key's latest member that Take has not got, or nil. It must have finished before the load's rows are written.
+func (g *Gatherer[Row]) Take(last *Member[Row]) (load *Load[Row], earlier *Member[Row]) {
+	if last == nil || last.gatherer != g {
+		return nil, last
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.noteOverlap(last)
+	open := g.open
+	var members []*Member[Row]
+	for earlier = last; open != nil && earlier != nil && earlier.group == open && earlier.fate == waiting; earlier = earlier.before {
+		members = append(members, earlier)
+	}
+	if len(members) == 0 {
+		return nil, last
+	}
+	slices.Reverse(members)
+	load = &Load[Row]{gatherer: g, group: group[Row]{members: members, byID: map[string]*Member[Row]{}}}
+	for _, m := range members {
+		m.fate, m.inLoad = taken, true
+		load.Rows, load.group.byID[m.id] = append(load.Rows, m.row), m
+		delete(open.byID, m.id)
+	}
+	open.members = slices.DeleteFunc(open.members, func(m *Member[Row]) bool { return m.inLoad })
+	if len(open.members) == 0 {
+		open.isLed, g.open = true, nil
+		open.timer.Stop()
+	}
+	return load, earlier
+}
+
+// End lets the members continue. written has the ids of the rows that have committed, and all other members are left out.
+func (l *Load[Row]) End(written []string) { l.gatherer.end(&l.group, written) }
+
+// Write stores the rows by the Gatherer's own statement, and returns the ids for End.
+func (l *Load[Row]) Write(ctx context.Context) (written []string) {
+	if ctx.Err() != nil {
+		return nil
+	}
+	return l.gatherer.write(ctx, l.Rows)
+}
+
+// InLoad reports whether Take has got the member.
+func (m *Member[Row]) InLoad() bool {
+	m.gatherer.mu.Lock()
+	defer m.gatherer.mu.Unlock()
+	return m.inLoad
+}
