@@ -207,9 +207,16 @@ func (q *topicQueue) next(now time.Time, n int, maxBytes int64) []*Item {
 		}
 		q.sending = Room{q.sending.Rows + 1, q.sending.Bytes + i.Size}
 	}
-	batch := q.ready[:n:n]
-	q.ready = q.ready[n:]
-	return batch
+	return takeFirst(&q.ready, n)
+}
+
+// takeFirst removes the first n elements of a list, and returns them. The list's array must forget them, or each topic would keep its
+// sent events in memory, beyond the relay's limit.
+func takeFirst[T any](list *[]T, n int) []T {
+	first := slices.Clone((*list)[:n])
+	clear((*list)[:n])
+	*list = (*list)[n:]
+	return first
 }
 
 // waits reports whether the topic may not start a batch now.

@@ -215,8 +215,7 @@ func (e *Engine) parkHead(i *Item, as ParkedAs) {
 // PlanPark takes the next rows to be written, at most n.
 func (e *Engine) PlanPark(n int) []ParkedAs {
 	n = min(n, len(e.toPark))
-	rows := e.toPark[:n:n]
-	e.toPark = e.toPark[n:]
+	rows := takeFirst(&e.toPark, n)
 	for _, p := range rows {
 		p.Shard.inFlight++
 	}

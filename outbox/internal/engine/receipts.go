@@ -39,10 +39,8 @@ func (e *Engine) PlanSettle(n int) []*Item {
 			break
 		}
 	}
-	items := e.Acked[:n:n]
-	e.Acked = e.Acked[n:]
-	e.settling = items
-	return items
+	e.settling = takeFirst(&e.Acked, n)
+	return e.settling
 }
 
 // Settled records that the statement for the receipts of items has succeeded. mine has the shards that this relay still owned at
