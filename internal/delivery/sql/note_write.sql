@@ -3,7 +3,10 @@
 -- $1 consumer, $2 event_id, $3 process, $4 crashes at which no note is written, $5 the state that the event's inbox row may have.
 -- One row: whether the delivery is a duplicate, and the crashes so far. Index: inbox_pkey, inbox_suspect_pkey.
 with known as materialized (
-  select state from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state <> $5::text
+  -- Notes begin with the process, so their plan is often made for an empty inbox. Only inbox_pkey gives this order without a sort.
+  select state from (select state from {{schema}}.inbox
+                      where consumer = (select $1::text) and event_id between $2::text and $2::text order by event_id limit 1) own
+   where state <> $5::text
 ), counted as materialized (
   select coalesce((select crashes + coalesce(process <> $3::uuid, false)::integer
                      from {{schema}}.inbox_suspect
