@@ -90,12 +90,6 @@ func size(record *kgo.Record) int64 {
 	return int64(n)
 }
 
-// pause stops fetching until the partition has room. The client discards the records that it has prefetched.
-func (s *groupSubscription) pause(p *keyqueue.Partition) {
-	which := map[string][]int32{s.topic: {p.Number()}}
-	p.Pause(func() { s.client.PauseFetchPartitions(which) }, func() { s.client.ResumeFetchPartitions(which) })
-}
-
 // add adds the records in memory. If there are none, Handled stays at the read offset.
 func (s *PartitionStats) add(b keyqueue.Backlog) {
 	s.InFlight, s.InFlightBytes, s.OldestUnfinished = b.Records, b.Bytes, b.Age

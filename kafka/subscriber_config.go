@@ -60,7 +60,7 @@ type SubscriberConfig struct {
 	// one key is slow. Default: 4 times Parallelism, but at least 256, or 4,000 for a consumer that takes slices.
 	//
 	// After a pause, records can take 500 ms to arrive. So unless you set MaxInFlight, a partition may hold as many records as it
-	// handles in 1.5 s, up to 10,000.
+	// handles in 1.5 s, up to 10,000. It also keeps the records that have been fetched when it pauses.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the keys, values and headers of a subscription's unhandled records in memory. Each partition gets

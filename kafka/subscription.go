@@ -2,8 +2,6 @@ package kafka
 
 // This file runs one call of Subscriber.Subscribe. A franz-go client joins the consumer group and fetches records. dispatch adds them
 // to package keyqueue, whose workers deliver them as Watermill messages, in order for each key. Begin with run.
-//
-// A partition is full when keyqueue holds as many of its unhandled records as it may. Fetching then waits, or pauses this partition.
 
 import (
 	"context"
@@ -30,8 +28,6 @@ import (
 const (
 	// commitTimeout limits the last commit before a partition is released.
 	commitTimeout = 10 * time.Second
-	// patience is how long fetching waits for a full partition before it continues with the other partitions.
-	patience = 100 * time.Millisecond
 	// fetchWait is how long a broker holds a fetch that finds no record. A partition that is resumed during a fetch must wait for the
 	// next fetch, and so for up to this time.
 	fetchWait = 500 * time.Millisecond
@@ -191,7 +187,7 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
 	for polling.Err() == nil {
-		s.makeRoom(untilSeek)
+		s.makeRoom(ctx, untilSeek)
 		fetches := s.client.PollRecords(untilSeek, s.config.MaxInFlight)
 		refuse := false
 		if polling.Err() == nil {
@@ -217,46 +213,6 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 		_ = backoff.Sleep(polling, backoff.Doubled(failures, minFetchPause, maxFetchPause)) // the loop's condition looks at polling
 		failures++
 	}
-}
-
-// makeRoom waits briefly for full partitions and then pauses them, so that they do not block the other partitions. If all partitions are
-// full, makeRoom waits and pauses none: a pause would help no other partition, and it discards the records that the client has
-// prefetched.
-func (s *groupSubscription) makeRoom(ctx context.Context) {
-	var late <-chan time.Time
-	for full := s.full(); len(full) > 0; full = s.full() {
-		if late == nil && s.hasOthers(full) {
-			late = time.After(patience)
-		}
-		select {
-		case <-s.workers.Drained():
-		case <-late:
-			for _, p := range full {
-				s.pause(p)
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (s *groupSubscription) full() []*keyqueue.Partition {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var full []*keyqueue.Partition
-	for _, p := range s.partitions {
-		if p.IsFull() {
-			full = append(full, p)
-		}
-	}
-	return full
-}
-
-// hasOthers reports whether the member may have partitions that are not full.
-func (s *groupSubscription) hasOthers(full []*keyqueue.Partition) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(full) != len(s.readOffsets)
 }
 
 // dispatch adds fetched records to the key queues of their partitions.

@@ -9,6 +9,9 @@ import "time"
 // handled or not. Fetching pauses at this number. The limit bounds how many records are delivered again after a crash.
 const maxUncommitted = 10_000
 
+// paceTime is the shortest time in which the pace of handlers is measured. Workers often finish together, which says nothing about their pace.
+const paceTime = 100 * time.Millisecond
+
 // stock raises the limit of a fast partition above MaxInFlight. After fetching resumes, new records need up to ResumeDelay to arrive.
 // Without a larger stock of records, fast handlers would be idle during this time. The partition's mutex guards the fields.
 type stock struct {
@@ -20,9 +23,29 @@ type stock struct {
 
 // fit sets wanted to the number of records that the handlers finish in three times delay, at their pace since the last Add. Fetching
 // resumes when half of these records are left. They keep the handlers busy for one and a half times delay, while new records arrive. open
-// is the current number of unhandled records.
+// is the current number of unhandled records. Within paceTime of that Add, fit changes nothing.
 func (s *stock) fit(open int, delay time.Duration) {
-	s.wanted = int(3 * delay * time.Duration(s.open-open) / max(time.Since(s.added), time.Millisecond))
+	if elapsed := time.Since(s.added); elapsed >= paceTime {
+		s.wanted = int(3 * delay * time.Duration(s.open-open) / elapsed)
+	}
+}
+
+// Restock fits the limit of a full partition to the pace of its handlers. Call it before Pause, which a fast partition then may not need.
+func (p *Partition) Restock() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stock.fit(p.open, p.workers.config.ResumeDelay)
+	if p.full && p.hasRoom() {
+		p.resume()
+	}
+}
+
+// TakesFetched reports whether the partition takes records beyond its limit, if they are in memory already and a pause would discard
+// them. It does so if only their number has filled it, and it may keep a stock.
+func (p *Partition) TakesFetched() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.workers.config.ResumeDelay > 0 && len(p.prefix) < maxUncommitted/2 && p.bytes < p.workers.share.Load()/2
 }
 
 // lacksRoom says whether reading must stop. The caller holds the mutex.

@@ -62,6 +62,7 @@ func TestRoomFollowsThePace(t *testing.T) {
 					(<-output).Ack()
 				}
 				<-time.After(100 * time.Millisecond) // of the test's own clock
+				p.Restock()
 				p.Pause(func() { paused = true }, func() {})
 				fill()
 				require.Equal(t, c.holds, added-c.handled)
