@@ -95,11 +95,15 @@ func (b *Batch) Once(ctx context.Context, e Event, effect func(ctx context.Conte
 	// Under light load, the event has nobody to share with, and starts at once in its own transaction.
 	connections := postgres.HandlerConnections(postgres.PoolLimit(b.store.db))
 	widest := transport.BatchesAtOnce(connections)
-	if b.scheduler.startSingle(widest) {
-		defer b.scheduler.endSingle()
-		return b.store.Once(ctx, e, b.config.Limits, effect)
+	timed := func(ctx context.Context, tx *sql.Tx) error {
+		defer b.scheduler.noteEffect(time.Now())
+		return effect(ctx, tx)
 	}
-	return b.onceAsMember(ctx, e, effect)
+	if b.scheduler.startSingle(&e, widest) {
+		defer b.scheduler.endSingle()
+		return b.store.Once(ctx, e, b.config.Limits, timed)
+	}
+	return b.onceAsMember(ctx, e, timed)
 }
 
 // onceAsMember lets the event wait for a shared transaction, and runs the effect whenever that transaction asks for it. If the event

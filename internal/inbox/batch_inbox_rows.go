@@ -9,21 +9,15 @@ import (
 	"database/sql"
 	_ "embed"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/event"
-	"github.com/millrace-go/millrace/internal/consumer/columns"
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 var (
-	//go:embed sql/mark_batch.sql
-	markBatchSQL string
-	//go:embed sql/mark_skips.sql
-	markSkipsSQL string
 	//go:embed sql/taken_batch.sql
 	takenBatchSQL string
 	//go:embed sql/duplicates_batch.sql
@@ -35,26 +29,53 @@ var (
 // sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
 const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
 
-// inboxRows are the rows that a shared transaction writes for its members. take sets the fields.
+// inboxRows are the rows that a shared transaction writes for its members. Call prepareOpening before take, which sets the other fields.
 type inboxRows struct {
 	*effectTx
+	insert     *insertion
 	xid        string        // the transaction's id when it wrote the rows
 	startLimit time.Duration // for how long the transaction may start effects while it locks them; at most batchTime
 }
 
-// take inserts the inbox rows, and returns the members that got one. It sets the outcome or error of the other members.
-func (t *inboxRows) take(members []*member) (taken []*member, err error) {
-	events, ids := make([]*Event, len(members)), make([]string, len(members))
+// prepareOpening sets up the insert of the members' rows, so that a pgx pool can send it together with BEGIN in one round trip. It does
+// nothing in the cases that soleTx.prepareOpening names, and for members that have waited in the inbox.
+func (t *inboxRows) prepareOpening(members []*member) {
+	if members[0].event.Replayed {
+		return
+	}
+	t.insert = t.insertionOf(members)
+	if t.store.noPrepare || t.insert.hasSkips() {
+		return
+	}
+	t.opening = &postgres.Opening{
+		Context: t.ctx, Setup: []string{t.store.isolation.begin()},
+		Statement: t.store.SQL(markBatchSQL), Args: t.insert.args, Dest: t.insert.results(),
+	}
+}
+
+func (t *inboxRows) insertionOf(members []*member) *insertion {
+	events := make([]*Event, len(members))
 	// All effects share one lock limit, so the shortest applies.
 	effectLockMS := batchTime.Milliseconds()
 	for i, m := range members {
-		events[i], ids[i] = &m.event, m.event.ID
+		events[i] = &m.event
 		effectLockMS = min(effectLockMS, t.limits.effectLockMS(m.budget))
 	}
 	// The insert itself waits only briefly for a lock, because all members wait with it.
 	limits := t.limits
 	limits.LockTimeout = min(limits.LockTimeout, batchLockTimeout)
-	rows, err := t.store.insertAll(t.ctx, t.tx, events, limits, effectLockMS)
+	return newInsertion(events, limits, effectLockMS)
+}
+
+// take inserts the inbox rows, or reads the result if the opening has done that. It returns the members that got a row, and sets the
+// outcome or error of the others.
+func (t *inboxRows) take(members []*member) (taken []*member, err error) {
+	if o := t.opening; o != nil && o.Sent {
+		err = o.Failure
+	} else {
+		err = t.insert.run(t.ctx, t.tx, t.store)
+	}
+	rows := t.insert.inserted
 	t.xid = rows.xid
 	// Effects stop starting well before a transaction that waits for our locks would check for a deadlock.
 	deadlockTimeout := time.Duration(rows.deadlockMS) * time.Millisecond
@@ -62,69 +83,7 @@ func (t *inboxRows) take(members []*member) (taken []*member, err error) {
 	if err != nil || rows.count == len(members) {
 		return members, err
 	}
-	return t.classifyMembers(members, ids)
-}
-
-// inserted is the result of mark_batch.sql.
-type inserted struct {
-	count      int    // the number of inserted rows
-	xid        string // the transaction's id
-	deadlockMS int64  // the session's deadlock_timeout
-}
-
-// insertAll inserts the rows of one consumer's events, except for events that have a row or a blocked key. The same statement sets
-// the transaction's time limits. The insert waits for a lock for limits.LockTimeout, and later statements for at most effectLockMS.
-func (s *Store) insertAll(ctx context.Context, tx *sql.Tx, events []*Event, limits Limits, effectLockMS int64) (rows inserted, err error) {
-	n := len(events)
-	c := columns.For(n) // an array for each column
-	topics, attempts := make(pq.StringArray, n), make(pq.Int64Array, n)
-	for i, e := range events {
-		delivery := e.Delivery
-		delivery.Key = columns.WaitKey(delivery.Key) // an event without a key gets a placeholder key, which a refill can block
-		c.Set(i, e.ID, delivery, e.HasDelivery, e.Payload)
-		topics[i], attempts[i] = e.Delivery.Topic, int64(e.attempts())
-	}
-	shared := n > 1 // effects that share a transaction get a much shorter lock limit
-	args := []any{
-		postgres.Milliseconds(limits.IdleTimeout), postgres.Milliseconds(limits.LockTimeout), // $1, $2
-		events[0].Consumer,                                                                      // $3
-		c.IDs, attempts, topics, c.Partitions, c.Offsets, c.Times, c.PayloadHashes, c.KeyHashes, // $4 to $11: an element for each event
-		effectLockMS, shared, // $12, $13: the lock limit of the effects
-	}
-	ignoredSettings := new(string) // the statement changes settings by selecting them, which makes a column
-	results := []any{&rows.count, &rows.xid, &rows.deadlockMS, ignoredSettings}
-	if slices.ContainsFunc(events, func(e *Event) bool { return e.PresumedSkip != nil }) {
-		err = s.insertWithSkips(ctx, tx, events, args, results)
-	} else {
-		err = tx.QueryRowContext(ctx, s.SQL(markBatchSQL), args...).Scan(results...)
-	}
-	return rows, err
-}
-
-// insertWithSkips runs mark_skips.sql in place of mark_batch.sql, whose args and results it gets. A presumed skip is an event for
-// which the consumer probably has no route, and the statement inserts its row as a skip.
-//
-// The statement inserts an ordinary row instead if a live process has a route for the type, or if the event has the record of a
-// call. So insertWithSkips notes in each PresumedSkip which kind of row the event has got.
-func (s *Store) insertWithSkips(ctx context.Context, tx *sql.Tx, events []*Event, args, results []any) error {
-	types := make(pq.StringArray, len(events))
-	for i, e := range events {
-		if e.PresumedSkip != nil {
-			types[i] = e.PresumedSkip.Type
-		}
-	}
-	var skipped pq.StringArray
-	args = append(args, types)
-	results = append(results, &skipped)
-	err := tx.QueryRowContext(ctx, s.SQL(markSkipsSQL), args...).Scan(results...)
-	slices.Sort(skipped)
-	for _, e := range events {
-		if e.PresumedSkip != nil {
-			_, found := slices.BinarySearch(skipped, e.ID)
-			e.PresumedSkip.Note(found)
-		}
-	}
-	return err
+	return t.classifyMembers(members)
 }
 
 // rowsOf looks up the rows of events. The result has an entry for each id that has a row. The entry is true if this transaction has
@@ -144,7 +103,11 @@ func (t *inboxRows) rowsOf(ctx context.Context, on postgres.Executor, consumer s
 
 // classifyMembers finds out which members are taken, duplicates or blocked, after the insert has left some of them out. It returns
 // the taken ones. That costs the batch another round trip.
-func (t *inboxRows) classifyMembers(members []*member, ids []string) (taken []*member, err error) {
+func (t *inboxRows) classifyMembers(members []*member) (taken []*member, err error) {
+	ids := make([]string, len(members))
+	for i, m := range members {
+		ids[i] = m.event.ID
+	}
 	found, err := t.rowsOf(t.ctx, t.tx, members[0].event.Consumer, ids)
 	if err != nil {
 		return nil, err

@@ -31,9 +31,9 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 	b, err := NewBatch(nil, BatchConfig{Size: 60})
 	require.NoError(t, err)
 	for range 3 {
-		require.True(t, b.scheduler.startSingle(3))
+		require.True(t, b.scheduler.startSingle(&Event{}, 3))
 	}
-	require.False(t, b.scheduler.startSingle(3))
+	require.False(t, b.scheduler.startSingle(&Event{}, 3))
 	b.scheduler.endSingle()
 
 	next := newMember(t.Context(), Event{ID: "a"}, Limits{})
@@ -43,7 +43,7 @@ func TestALoneEventStartsWithoutATimerAndOthersGatherBehindThreeTransactions(t *
 }
 
 // hasRoom reports whether n waiting events would start at once.
-func hasRoom(s *scheduler, n int) bool { return s.loadWith(n).patience() == 0 }
+func hasRoom(s *scheduler, n int) bool { return s.loadWith(&Event{}, n).patience() == 0 }
 
 func TestAFurtherTransactionWaitsForItsShareOfABacklog(t *testing.T) {
 	backlog := &scheduler{shape: shape{size: 60, widest: 16}, running: 15, sharing: 15 * 30}
@@ -138,11 +138,11 @@ func TestAfterManyLostRacesEventsRunAloneForAWhile(t *testing.T) {
 	require.NoError(t, err)
 	for range 15 {
 		b.scheduler.shape.giveWay(b.scheduler.shape.size, 3)
-		require.True(t, b.scheduler.startSingle(16))
+		require.True(t, b.scheduler.startSingle(&Event{}, 16))
 	}
 	for range 15 * calmBatches {
 		require.Equal(t, 1, b.scheduler.shape.size)
-		require.True(t, b.scheduler.startSingle(16))
+		require.True(t, b.scheduler.startSingle(&Event{}, 16))
 		b.scheduler.endSingle()
 	}
 	require.Equal(t, 2, b.scheduler.shape.size)

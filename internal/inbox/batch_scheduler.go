@@ -1,9 +1,11 @@
 package inbox
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,6 +14,8 @@ import (
 type scheduler struct {
 	wait   time.Duration // BatchConfig.Wait
 	runner *runner
+
+	effectTime atomic.Int64 // a moving average, in nanoseconds; 0 before the first effect
 
 	mu      sync.Mutex // guards the fields below
 	waiting []*member  // the members that no transaction has picked yet, in the order of their calls
@@ -31,12 +35,12 @@ const maxQuickLead = 16
 
 // startSingle reports whether an event can run at once in a transaction of its own, without becoming a member. If so, call endSingle
 // after that transaction. widest is how many transactions the pool allows now. It is stored, because the limit of a pool can change.
-func (s *scheduler) startSingle(widest int) bool {
+func (s *scheduler) startSingle(e *Event, widest int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.shape.widest = widest
 	gathers := len(s.waiting) > 0 || s.wait > 0
-	if gathers || s.running+s.single >= s.shape.width() || s.loadWith(1).patience() > 0 {
+	if gathers || s.running+s.single >= s.shape.width() || s.loadWith(e, 1).patience() > 0 {
 		return false
 	}
 	s.single++
@@ -83,7 +87,7 @@ func (s *scheduler) onTimer() {
 // a timer. If they need a transaction to end, that transaction calls startBatches again.
 func (s *scheduler) startBatches() {
 	for len(s.waiting) > 0 {
-		since, patience := s.waiting[0].since, s.loadWith(len(s.waiting)).patience()
+		since, patience := s.waiting[0].since, s.loadWith(&s.waiting[0].event, len(s.waiting)).patience()
 		switch {
 		case patience == untilOneEnds:
 			return
@@ -98,10 +102,15 @@ func (s *scheduler) startBatches() {
 	}
 }
 
-func (s *scheduler) loadWith(waiting int) load {
+// loadWith returns the load if this many events wait, of which oldest is the first.
+func (s *scheduler) loadWith(oldest *Event, waiting int) load {
+	burst := 0
+	if each := time.Duration(s.effectTime.Load()); each > 0 && time.Since(oldest.Terms.Fetched) < justFetched {
+		burst = int(burstWork / each)
+	}
 	return load{
 		waiting: waiting, running: s.running, sharing: s.sharing, single: s.single,
-		size: s.shape.size, width: s.shape.width(), wait: s.wait, quick: s.quickLead > 0,
+		size: s.shape.size, width: s.shape.width(), wait: s.wait, burst: burst, quick: s.quickLead > 0,
 	}
 }
 
@@ -167,6 +176,14 @@ func (s *scheduler) runBatch(members []*member, width int) {
 	for _, m := range members {
 		close(m.finished)
 	}
+}
+
+// noteEffect adds an effect that has just ended to effectTime. If effects end together, some may go unnoted.
+func (s *scheduler) noteEffect(began time.Time) {
+	const memory = 16 // effects
+	took, before := int64(time.Since(began)), s.effectTime.Load()
+	before = cmp.Or(before, took)
+	s.effectTime.Store(before + (took-before)/memory)
 }
 
 // notePace raises quickLead after a batch of quick effects, and lowers it after any other. Call it while s.sharing still includes

@@ -115,6 +115,7 @@ func (t *sharedTx) runSteps(members []*member) error {
 	defer detach()
 	// Leave out the check for a pause or a stop here, because apply makes it for each member.
 	terms := admission.Terms{BeginTimeout: members[0].event.Terms.BeginTimeout}
+	t.rows.prepareOpening(members)
 	if err := t.begin(&members[0].event, terms); err != nil {
 		return err
 	}

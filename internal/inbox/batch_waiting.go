@@ -10,6 +10,9 @@ import (
 // This file decides when the waiting events of a Batch start a transaction. Under light load, an event should not wait at all.
 // Under heavy load, the batches should be large. So an event starts at once while few transactions are open, and events gather only
 // while many are.
+//
+// A consumer that keeps up gets its events in small bursts. Spread over all transactions, they would share almost nothing. So they gather
+// too, as far as their effects are brief. A consumer that lags spreads its events, because it may have only a few busy keys.
 
 const (
 	// busyWait is how long an event waits for others while events with a transaction of their own keep the Batch busy.
@@ -17,6 +20,9 @@ const (
 	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards a smaller batch may start, because
 	// the open transactions may have met slow effects.
 	fillWait = 10 * time.Millisecond
+	// burstWait is how long an event that has just been fetched waits for the others of its burst. burstWork is for how long their effects
+	// may run together, one after the other. justFetched is until when an event counts as just fetched.
+	burstWait, burstWork, justFetched = 4 * time.Millisecond, 25 * time.Millisecond, 20 * time.Millisecond
 	// untilOneEnds is the wait of events that cannot start before an open transaction has ended.
 	untilOneEnds time.Duration = math.MaxInt64
 )
@@ -31,6 +37,7 @@ type load struct {
 	size  int           // the most events in one transaction
 	width int           // over how many transactions the events spread
 	wait  time.Duration // BatchConfig.Wait
+	burst int           // how many events may gather if they have just been fetched, and otherwise 0
 	quick bool          // effects have lately been quick, so a small batch costs almost as much as a full one
 }
 
@@ -55,6 +62,8 @@ func (l load) patience() time.Duration {
 		return 0
 	case full && (open < l.width || l.running < few):
 		return 0
+	case hasShare && !l.quick && l.waiting < l.burst:
+		return burstWait
 	case hasShare && !l.quick: // slow effects gain little from a full batch
 		return 0
 	case l.running < few: // slow events in transactions of their own must not stop all others

@@ -53,6 +53,7 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	defer t.end()
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
+	t.rows.prepareOpening(members)
 	if err := t.begin(&events[0], admission.Terms{}); err != nil { // no terms: begin checks for no pause, and has no time limit
 		return nil, err
 	}

@@ -86,8 +86,9 @@ func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
 	s, o := t.store, t.opening
 	switch {
 	case t.event.PresumedSkip != nil: // only the statement for batches can insert a row as a skip
-		rows, err := s.insertAll(t.ctx, t.tx, []*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
-		return rows.count == 1, err
+		insert := newInsertion([]*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
+		err := insert.run(t.ctx, t.tx, s)
+		return insert.inserted.count == 1, err
 	case o == nil: // Config.NoPrepare
 		n, err = postgres.Affected(t.tx.ExecContext(t.ctx, s.SQL(markSQL), t.insertArgs(budget)...))
 	case o.Sent: // the pool has sent the INSERT with BEGIN, and has left its result in o

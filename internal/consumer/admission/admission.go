@@ -10,6 +10,8 @@ type Terms struct {
 	BeginTimeout time.Duration
 	// Revoked returns the reason for which the handler must not begin any more, or nil. It may be nil, and must not block.
 	Revoked func() error
+	// Fetched is when the subscriber got the event from its broker. The zero value means long ago.
+	Fetched time.Time
 	// NoHandler says that only Millrace's own statements run in the transaction. It then needs none of the handlers' slots.
 	NoHandler bool
 	// Acked is closed once the subscriber has an ack for the event, which then does not come again. It may be nil.
