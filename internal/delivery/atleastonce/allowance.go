@@ -23,10 +23,14 @@ type allowance struct {
 type counts struct {
 	handled int // the events that have asked to step aside since the start
 	aside   int // the events that have stepped aside, and still wait for their rows
+	unsent  int // the latest of those, since take has last asked for a statement
 }
 
 // take reports whether the partition's next event may run before a handled one has its row. If so, call give when that row is stored.
-func (a *allowance) take(partition int32) bool {
+//
+// writeNow means that the waiting rows should not wait for their deadline. It is set once they have used half of the allowance, so that
+// their statement runs while the handler uses the other half.
+func (a *allowance) take(partition int32) (mayStepAside, writeNow bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.partitions == nil {
@@ -34,12 +38,16 @@ func (a *allowance) take(partition int32) bool {
 	}
 	c := a.partitions[partition]
 	c.handled++
-	mayStepAside := c.aside < min(c.handled/(delivery.FirstNotes/2), maxAside) // FirstNotes is the 16 of the comment above
-	if mayStepAside {
+	limit := min(c.handled/(delivery.FirstNotes/2), maxAside) // FirstNotes is the 16 of the comment above
+	if mayStepAside = c.aside < limit; mayStepAside {
 		c.aside++
 	}
+	c.unsent = min(c.unsent+1, c.aside)
+	if writeNow = !mayStepAside || 2*c.unsent > limit; writeNow {
+		c.unsent = 0
+	}
 	a.partitions[partition] = c
-	return mayStepAside
+	return mayStepAside, writeNow
 }
 
 func (a *allowance) give(partition int32) {

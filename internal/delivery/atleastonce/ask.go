@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/lib/pq"
 
 	"github.com/millrace-go/millrace/internal/consumer/claim"
@@ -82,11 +83,38 @@ func (a *asker) isNew(ctx context.Context, e inbox.Event, uuid string, place key
 	if known {
 		return true, nil
 	}
-	// The database's encoding might lack a character of another event's id, and that would fail the SELECT for this event too.
-	isRisky := func(w transport.Waiting) bool { return !postgres.IsASCII(w.ID) || !postgres.IsASCII(w.UUID) }
-	behind := slices.DeleteFunc(place.behind(askFor), isRisky)
+	behind := askable(place.behind(askFor))
 	next := a.lookahead.begin(e.Delivery.Partition, behind)
-	asked := append([]transport.Waiting{own}, behind...)
+	newIndexes, err := a.ask(ctx, e, next, append([]transport.Waiting{own}, behind...))
+	return slices.Contains(newIndexes, 0), err
+}
+
+// askAhead returns a function that asks for the events behind a delivery, if they are a backlog and the lookahead runs out. Otherwise
+// that function does nothing. Call askAhead before the message steps aside, and the function afterwards, so that no event waits for it.
+func (a *asker) askAhead(d *delivery.Delivery, place keyPlace) func() {
+	e := d.Event()
+	askFor := a.lookahead.runsOut(e.Delivery.Partition)
+	behind := askable(place.behind(askFor))
+	if askFor == 0 || len(behind) < askFor {
+		return func() {}
+	}
+	next := a.lookahead.begin(e.Delivery.Partition, behind)
+	return func() {
+		permit := d.TakeStatementPermit()
+		defer permit.Give()
+		if _, err := a.ask(d.Context(), e, next, behind); err != nil { // the next event asks again, and reports the error
+			a.table.logger.Debug("Cannot ask for waiting events", d.LogFields(watermill.LogFields{"error": delivery.Describe(err)}))
+		}
+	}
+}
+
+// askable removes the events whose ids the database's encoding might not hold, because they would fail the SELECT for all.
+func askable(events []transport.Waiting) []transport.Waiting {
+	return slices.DeleteFunc(events, func(w transport.Waiting) bool { return !postgres.IsASCII(w.ID) || !postgres.IsASCII(w.UUID) })
+}
+
+// ask runs the SELECT for events of e's consumer and topic, and confirms next with it. It returns the indexes of the new events in asked.
+func (a *asker) ask(ctx context.Context, e inbox.Event, next *answer, asked []transport.Waiting) (newIndexes pq.Int64Array, err error) {
 	ids, hashes := make(pq.StringArray, len(asked)), make(pq.ByteaArray, len(asked))
 	uuids, offsets := make(pq.StringArray, len(asked)), make(pq.Int64Array, len(asked))
 	for i, w := range asked {
@@ -97,14 +125,14 @@ func (a *asker) isNew(ctx context.Context, e inbox.Event, uuid string, place key
 	}
 	ctx, cancel := postgres.Settling(ctx)
 	defer cancel()
-	var newIndexes pq.Int64Array // the indexes in asked of the events that are new; this delivery's event has index 0
-	err := postgres.QueryRow(ctx, a.table.db, a.table.statement(newEventsSQL),
+	err = postgres.QueryRow(ctx, a.table.db, a.table.statement(newEventsSQL),
 		e.Consumer, e.Delivery.Topic, ids, hashes, uuids, offsets).Scan(&newIndexes)
 	if err != nil {
-		return false, failure.Infrastructure("ask for an event", err)
+		a.lookahead.confirm(next, asked, nil)
+		return nil, failure.Infrastructure("ask for an event", err)
 	}
 	a.lookahead.confirm(next, asked, newIndexes)
-	return slices.Contains(newIndexes, 0), nil
+	return newIndexes, nil
 }
 
 // needsCorrection reports whether an operator's correction needs its handler. If its original has taken effect, the inbox stores the

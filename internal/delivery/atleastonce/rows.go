@@ -39,6 +39,7 @@ var rowsFail = outage.Lines{
 // rowWriter stores the rows of one subscription's handled events. It is safe for concurrent use.
 type rowWriter struct {
 	inserter *inserter
+	asker    *asker
 	table    inboxTable
 	outage   *delivery.Outage
 
@@ -47,8 +48,8 @@ type rowWriter struct {
 	unstored  outage.Log // limits the lines about failed writes
 }
 
-func newRowWriter(inserter *inserter, databaseOutage *delivery.Outage) *rowWriter {
-	w := &rowWriter{inserter: inserter, table: inserter.table, outage: databaseOutage}
+func newRowWriter(inserter *inserter, asker *asker, databaseOutage *delivery.Outage) *rowWriter {
+	w := &rowWriter{inserter: inserter, asker: asker, table: inserter.table, outage: databaseOutage}
 	w.shared = gather.New(w.insertTogether, noLingering)
 	return w
 }
@@ -61,11 +62,16 @@ func (w *rowWriter) store(d *delivery.Delivery, id *rowID, poisoned bool, place 
 	written := false
 	if m := w.join(d, rowOf(d, id, poisoned), place); m != nil {
 		defer func() { m.Finish(err == nil) }() // the key's next event waits for this result
-		if partition := d.Event().Delivery.Partition; w.allowance.take(partition) {
+		partition := d.Event().Delivery.Partition
+		mayStepAside, writeNow := w.allowance.take(partition)
+		if writeNow {
+			m.Hurry()
+		}
+		if mayStepAside {
 			defer w.allowance.give(partition)
+			ask := w.asker.askAhead(d, place) // this goroutine has nothing else to do while it waits for its row
 			place.stepAside(m)
-		} else {
-			m.Hurry() // the message cannot step aside, so it should not wait for other rows
+			ask()
 		}
 		written = m.Written(d.Context())
 	}

@@ -114,13 +114,14 @@ func NewSubscription(config Config) (*Subscription, error) {
 	s.asker = asker{table: table, lookahead: &s.lookahead, claimTime: config.Calls.ClaimTime}
 	s.router = userRouter{topic: config.Topic, timeout: config.Timeout, lost: config.Lost, script: s.script}
 	s.nacks = nackRule{table: table, parks: config.Parks}
-	s.rows = newRowWriter(&inserter{table: table, consumer: config.Name, grown: config.Grown}, config.Outage)
+	s.rows = newRowWriter(&inserter{table: table, consumer: config.Name, grown: config.Grown}, &s.asker, config.Outage)
 	return s, nil
 }
 
 // Emit delivers msg, and acknowledges it only when the inbox has the event's row. The router gets its copies of msg through out.
 // A closed stop ends the wait for the router to take a copy, and a closed gone ends the wait for its answer.
 func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
+	delivery.GrowStack(false) // each message has a goroutine of its own
 	if s.script != nil {
 		done := s.script.Busy() // the test kit waits for this delivery
 		defer done()

@@ -115,6 +115,7 @@ func (s *Subscription) noteMistake(msg *message.Message, mistake error) {
 // If stop is closed before the router takes the copy, Emit nacks msg. If gone is closed, the source of msg has ended, so Emit returns
 // without an answer.
 func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, stop, gone <-chan struct{}) {
+	delivery.GrowStack(false) // each message has a goroutine of its own
 	if s.script != nil {
 		done := s.script.Busy() // the test kit waits for this delivery
 		defer done()
