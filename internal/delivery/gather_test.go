@@ -99,7 +99,32 @@ func TestGroups(t *testing.T) {
 			defer cancel()
 			b.join(ctx, "a", nil)
 			b.join(t.Context(), "b", nil)
-		}, "0s b"},
+		}, "100ms [b]"},
+		"a load leaves the other keys in their group": {func(t *testing.T, b *table) {
+			a := b.join(t.Context(), "a", nil)
+			b.join(t.Context(), "other", nil)
+			last := b.join(t.Context(), "b", a)
+			load, earlier := b.gatherer.Take(last)
+			require.Nil(t, earlier)
+			<-time.After(time.Second)
+			b.work(fmt.Sprint("carries ", load.Rows))
+			load.End(load.Rows)
+			require.True(t, last.Await(t.Context()))
+		}, "100ms [other], 1s carries [a b]"},
+		"a load has no member whose statement is running": {func(t *testing.T, b *table) {
+			a := b.join(t.Context(), "a", nil)
+			<-time.After(105 * time.Millisecond)
+			load, earlier := b.gatherer.Take(b.join(t.Context(), "b", a))
+			require.Same(t, a, earlier)
+			require.True(t, earlier.Await(t.Context()))
+			load.End(load.Write(t.Context()))
+		}, "100ms [a], 110ms [b]"},
+		"nothing overtakes a load": {func(t *testing.T, b *table) {
+			a := b.join(t.Context(), "a", nil)
+			load, _ := b.gatherer.Take(a)
+			time.AfterFunc(time.Second, func() { load.End(nil) })
+			b.join(t.Context(), "b", a)
+		}, "1s a, 1.01s [b]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -111,4 +136,20 @@ func TestGroups(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnOverdueGroupLingersOnlyOnceMessagesHaveOverlapped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &table{began: time.Now()}
+		b.gatherer = gather.New(b.write, 5*time.Millisecond)
+		a := b.join(t.Context(), "a", nil)
+		a.Hurry()
+		<-time.After(20 * time.Millisecond)
+		next := b.join(t.Context(), "b", a)
+		next.Hurry()
+		<-time.After(8 * time.Millisecond)
+		b.join(t.Context(), "c", next).Hurry()
+		b.running.Wait()
+		require.Equal(t, "0s [a], 20ms [b], 33ms [c]", strings.Join(b.log, ", "))
+	})
 }

@@ -157,3 +157,17 @@ func TestBatchesThatRunOutOfTimeShrinkUntilTheyFit(t *testing.T) {
 	}
 	require.Equal(t, 15, b.size)
 }
+
+func TestOnlyBriefEffectsOfEventsJustFetchedGather(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s scheduler
+		fresh, lagging := &Event{}, &Event{}
+		fresh.Terms.Fetched, lagging.Terms.Fetched = time.Now(), time.Now().Add(-time.Second)
+		require.Zero(t, s.loadWith(fresh, 1).burst, "no effect has run yet")
+		s.noteEffect(time.Now().Add(-2 * time.Millisecond))
+		require.Equal(t, 12, s.loadWith(fresh, 1).burst)
+		require.Zero(t, s.loadWith(lagging, 1).burst)
+		s.noteEffect(time.Now().Add(-time.Second))
+		require.Zero(t, s.loadWith(fresh, 1).burst)
+	})
+}

@@ -58,8 +58,9 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestAFollowerNeedsTheRoundTripsOfAnOrdinaryEvent(t *testing.T) {
-	t.Parallel()
+// countedStore returns a store on one pgx connection, and the count of its round trips.
+func countedStore(t *testing.T) (*inbox.Store, *sql.DB, *atomic.Int64) {
+	t.Helper()
 	_, dsn := testkit.MigratedDatabase(t)
 	config, err := pgxpool.ParseConfig(dsn + "&pool_max_conns=1")
 	require.NoError(t, err)
@@ -75,6 +76,12 @@ func TestAFollowerNeedsTheRoundTripsOfAnOrdinaryEvent(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	store, err := inbox.NewStore(db, inbox.Config{})
 	require.NoError(t, err)
+	return store, db, &trips
+}
+
+func TestAFollowerNeedsTheRoundTripsOfAnOrdinaryEvent(t *testing.T) {
+	t.Parallel()
+	store, db, trips := countedStore(t)
 	waiting(t, store, 20)
 
 	_, messages := subscribe(t, db, withoutPolls)

@@ -1,6 +1,7 @@
 package atleastonce
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -64,6 +65,58 @@ func TestAnAnswerCountsOnlyWhileNothingHasChanged(t *testing.T) {
 	}
 }
 
+// validAnswer installs an answer that has found all events new, and that lasts for an hour.
+func validAnswer(l *lookahead, events ...transport.Waiting) *answer {
+	a, all := l.begin(0, events), make([]int64, len(events))
+	for i := range all {
+		all[i] = int64(i)
+	}
+	l.confirm(a, events, all)
+	a.until = time.Now().Add(time.Hour)
+	return a
+}
+
+func TestTheNextAnswerIsFetchedWhileTheCurrentOneServes(t *testing.T) {
+	t.Parallel()
+	var l lookahead
+	var events []transport.Waiting
+	for n := range 12 {
+		events = append(events, transport.Waiting{ID: strconv.Itoa(n)})
+	}
+	validAnswer(&l, events...)
+	for _, e := range events[:9] {
+		require.Zero(t, l.runsOut(0))
+		l.use(0, e)
+	}
+	require.Equal(t, 22, l.runsOut(0))
+
+	later := []transport.Waiting{{ID: "later"}}
+	next := l.begin(0, later)
+	require.Zero(t, l.runsOut(0), "one SELECT at a time")
+	known, _ := l.use(0, events[9])
+	require.True(t, known)
+
+	validAnswer(&l) // a delivery has asked by itself, so next hears of no change any more
+	l.remove("later")
+	l.confirm(next, later, []int64{0})
+	known, _ = l.use(0, later[0])
+	require.False(t, known)
+}
+
+func TestRowsAreWrittenBeforeTheAllowanceIsUsedUp(t *testing.T) {
+	t.Parallel()
+	a := allowance{partitions: map[int32]counts{0: {handled: 1000}}}
+	var writes []int
+	for n := 1; n <= maxAside+1; n++ {
+		mayStepAside, writeNow := a.take(0)
+		require.Equal(t, n <= maxAside, mayStepAside)
+		if writeNow {
+			writes = append(writes, n)
+		}
+	}
+	require.Equal(t, []int{50, 100}, writes)
+}
+
 func TestAskingForALoneEventKeepsItsPlan(t *testing.T) {
 	t.Parallel()
 	db := testkit.Migrated(t)
@@ -97,7 +150,7 @@ func TestAnEventThatEntersOrLeavesTheInboxEndsAllAnswers(t *testing.T) {
 	} {
 		var consumer Subscription
 		next := transport.Waiting{ID: "next"}
-		consumer.lookahead.begin(0, []transport.Waiting{next}).until = time.Now().Add(time.Hour)
+		validAnswer(&consumer.lookahead, next)
 		change(newVisit(&consumer, event.New("x", nil), link{}))
 		known, _ := consumer.lookahead.use(0, next)
 		require.False(t, known, name)

@@ -95,3 +95,30 @@ func TestAPartitionWaitsBehindAtMostMaxInFlightKeysOfAnother(t *testing.T) {
 		}
 	})
 }
+
+func TestAPausedPartitionResumesSoonerWhenItsHandlersSpeedUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		output := make(chan *message.Message)
+		workers := keyqueue.NewWorkers(keyqueue.Config{
+			Output: output, Logger: watermill.NopLogger{}, Parallelism: 1, MaxInFlight: 100, MaxInFlightBytes: 5000, ResumeDelay: time.Second,
+		})
+		defer workers.Start()()
+		p := workers.NewPartition(t.Context(), 0, emptyMessages{})
+		defer workers.Release(time.Second, p)
+		p.Add(func(yield func(keyqueue.Record) bool) {
+			for n := 0; n < 100 && yield(keyqueue.Record{Offset: int64(n), Content: n}); {
+				n++
+			}
+		})
+		<-time.After(100 * time.Millisecond)
+		paused := false
+		p.Restock()
+		p.Pause(func() { paused = true }, func() { paused = false })
+		handled := 0
+		for ; paused; handled++ {
+			(<-output).Ack()
+			synctest.Wait()
+		}
+		require.Equal(t, 7, handled, "at that pace, the 93 others last only 1.3 s")
+	})
+}

@@ -1,0 +1,116 @@
+//go:build gate
+
+package pipeline_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/stretchr/testify/require"
+
+	"github.com/millrace-go/millrace/event"
+	"github.com/millrace-go/millrace/handlers"
+	"github.com/millrace-go/millrace/inbox"
+	"github.com/millrace-go/millrace/internal/tools/testkit"
+	"github.com/millrace-go/millrace/middleware"
+	"github.com/millrace-go/millrace/pipeline"
+)
+
+// carriedSQL counts the skips that have committed together with a handled event.
+const carriedSQL = `select count(*) from millrace.inbox s
+	where skip = 'open' and xmin::text in (select xmin::text from millrace.inbox where skip is null)`
+
+// sendGroups sends n groups of events with these types. The events of a group share a key, and are numbered from 0 through all groups.
+func (c *choosy) sendGroups(n int, types ...string) {
+	var messages []*message.Message
+	for i, name := range slices.Repeat(types, n) {
+		messages = append(messages, typed(strconv.Itoa(i), "name", name, event.PartitionKeyKey, strconv.Itoa(i/len(types))))
+	}
+	c.send(messages...)
+}
+
+func TestAHandledEventCarriesTheSkipsBeforeIt(t *testing.T) {
+	t.Parallel()
+	for _, driver := range []string{"pgx", "postgres"} {
+		t.Run(driver, func(t *testing.T) {
+			s := newSkipper(t, release{config: handlers.ConsumerConfig{Parallelism: 1}})
+			const events = 20 * 2 * releaseKeys
+			applied := make(chan string, events)
+			s.driver, s.service.OnApplied = driver, func(_ string, msg *message.Message) { applied <- string(msg.Payload) }
+			s.send(20, "viewed", "placed")
+			s.run()
+			s.await("done 120, skipped viewed open 120")
+			s.requireEffects(120, "true")
+			require.Positive(t, testkit.Scan[int](t, s.db, carriedSQL))
+			for n := range events {
+				require.Equal(t, strconv.Itoa(n), testkit.Receive(t, applied), "the hooks keep their order")
+			}
+		})
+	}
+}
+
+func TestCarriedSkipsLeaveTheHandlersTransactionAsItIs(t *testing.T) {
+	t.Parallel()
+	testkit.AsInReadme(t)
+	for _, level := range []inbox.Isolation{inbox.ReadCommitted, inbox.RepeatableRead} {
+		c := newChoosy(t)
+		const groups = 40
+		settings := make(chan string, groups)
+		c.sendGroups(groups, "Viewed", "Viewed", "Paid")
+		c.subscribe(handlers.ConsumerConfig{Types: []string{"Paid"}, Isolation: level}, func(msg *message.Message) error {
+			return c.p.JoinTx(msg.Context(), func(ctx context.Context, tx *sql.Tx) error {
+				var seen string
+				err := tx.QueryRowContext(ctx, `select concat_ws(' ', current_setting('transaction_isolation'), current_setting('lock_timeout'),
+					current_setting('idle_in_transaction_session_timeout'))`).Scan(&seen)
+				settings <- seen
+				return err
+			})
+		})
+		c.awaitCount(3*groups, "state = 'done' and attempts = 1")
+		for range groups {
+			require.Equal(t, string(level)+" 10s 45s", testkit.Receive(t, settings))
+		}
+		require.Len(t, c.reached(), groups, "the router gets each handled event once")
+		require.Equal(t, level == inbox.ReadCommitted, testkit.Scan[int](t, c.db, carriedSQL) > 0)
+	}
+}
+
+func TestSkipsOutliveTheFailureOfTheEventThatCarriesThem(t *testing.T) {
+	t.Parallel()
+	for state, fail := range map[string]func() error{
+		"dead":   func() error { return event.Permanent(errors.New("no such order")) },
+		"parked": func() error { panic("a bug") },
+	} {
+		t.Run(state, func(t *testing.T) {
+			t.Parallel()
+			c := newChoosy(t)
+			c.sendGroups(20, "Viewed", "Viewed", "Paid")
+			config := handlers.ConsumerConfig{Types: []string{"Paid"}, Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}}
+			c.subscribe(config, func(*message.Message) error { return fail() })
+			c.awaitCount(20, "state = '"+state+"'")
+			require.Equal(testkit.Promise(t), 40, testkit.Scan[int](t, c.db, "select count(*) from millrace.inbox where skip = 'open'"))
+		})
+	}
+}
+
+// The pool has two connections, and the topic one permit. The skip needs both after the handled event has given up its attempt.
+func TestNoHandlerRunsBehindACarriedEventForAnotherProcess(t *testing.T) {
+	t.Parallel()
+	db := testkit.Migrated(t)
+	db.SetMaxOpenConns(2)
+	c := &choosy{team: newTeamOn(t, db, pipeline.Config{Broker: pipeline.Postgres})}
+	c.subscribe(handlers.ConsumerConfig{Types: []string{"Paid"}}, acceptAll)
+	testkit.Exec(t, c.db, "select millrace.declare_consumers(gen_random_uuid(), 'other', $1)",
+		`[{"consumer": "billing", "topic": "orders", "stopped": true, "types": ["Sent"], "others": false}]`)
+	c.sendGroups(10, "Paid", "Viewed", "Sent", "Viewed", "Paid")
+	c.awaitCount(50, "true")
+	require.Equal(testkit.Promise(t), []string{"done done parked blocked blocked"}, testkit.Column[string](t, c.db, `
+		select distinct string_agg(state, ' ' order by event_id::int) from millrace.inbox group by event_id::int / 5`))
+	require.Len(t, c.reached(), 20, "no event is nacked")
+}
