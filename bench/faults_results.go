@@ -61,7 +61,7 @@ func (o *faultOutcome) conclude(effects []int64) { o.compare(effects, usualEffec
 func (o *faultOutcome) compare(effects []int64, expected expectation) {
 	all := expected.tally(effects)
 	o.Handled, o.Lost, o.Reordered = all.Distinct, expected.effects-all.Distinct, all.Reordered
-	o.Duplicated = len(effects) - len(slices.Compact(slices.Sorted(slices.Values(effects)))) // a doubled probe counts too
+	o.Duplicated = len(effects) - len(slices.Compact(slices.Sorted(slices.Values(effects)))) // a duplicated probe counts too
 	if o.Remedy == "" {
 		o.Unaided = o.Handled
 	}

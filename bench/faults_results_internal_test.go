@@ -23,8 +23,8 @@ func TestTheVerdictOnFaults(t *testing.T) {
 		"a probe":               {effects: slices.Concat(all, []int64{-1})},
 		"another key overtakes": {effects: slices.Concat([]int64{1, 0}, all[2:])},
 		"lost":                  {effects: all[1:], code: codeTrouble},
-		"doubled":               {effects: slices.Concat(all, all[:1]), code: codeTrouble},
-		"a doubled probe":       {effects: slices.Concat(all, []int64{-1, -1}), code: codeTrouble},
+		"duplicated":            {effects: slices.Concat(all, all[:1]), code: codeTrouble},
+		"a duplicated probe":    {effects: slices.Concat(all, []int64{-1, -1}), code: codeTrouble},
 		"too large, accepted":   {fault: largeEvent, effects: all, code: codeTrouble},
 		"reordered":             {effects: slices.Concat(all[1:], all[:1]), code: codeTrouble},
 		"given up":              {effects: all, poisoned: 1, code: codeTrouble},
@@ -79,7 +79,7 @@ func TestABacklogIsJudgedForEachConsumerAndOnlyOnMillrace(t *testing.T) {
 	}{
 		"a consumer is ahead": {effects: []int64{1, 3, 0, 2}},
 		"lost":                {effects: []int64{0, 1, 2}, trouble: true},
-		"doubled":             {effects: []int64{0, 1, 2, 3, 3}, trouble: true},
+		"duplicated":          {effects: []int64{0, 1, 2, 3, 3}, trouble: true},
 		"reordered":           {effects: []int64{0, 3, 2, 1}, trouble: true},
 	} {
 		var o faultOutcome
