@@ -15,8 +15,8 @@ const patience = 100 * time.Millisecond
 
 // makeRoom waits briefly for full partitions and then pauses them, so that they do not block the other partitions. If all partitions are
 // full, makeRoom waits and pauses none: a pause would help no other partition, and it discards the records that the client has
-// prefetched. The wait ends with the context waiting, and messages carry the values of ctx.
-func (s *groupSubscription) makeRoom(ctx, waiting context.Context) {
+// prefetched. makeRoom returns when waitCtx ends. The messages that keepFetched adds get the values of ctx.
+func (s *groupSubscription) makeRoom(ctx, waitCtx context.Context) {
 	var late <-chan time.Time
 	for full := s.full(); len(full) > 0; full = s.full() {
 		if late == nil && s.hasOthers(full) {
@@ -33,7 +33,7 @@ func (s *groupSubscription) makeRoom(ctx, waiting context.Context) {
 				s.pause(p)
 			}
 			late = nil // keepFetched may have filled further partitions
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 			return
 		}
 	}

@@ -60,7 +60,8 @@ type SubscriberConfig struct {
 	// one key is slow. Default: 4 times Parallelism, but at least 256, or 4,000 for a consumer that takes slices.
 	//
 	// After a pause, records can take 500 ms to arrive. So unless you set MaxInFlight, a partition may hold as many records as it
-	// handles in 1.5 s, up to 10,000. It also keeps the records that have been fetched when it pauses.
+	// handles in 1.5 s, up to 10,000. With that default, a partition that pauses also keeps the records that are already fetched.
+	// It takes them while it has fewer than 5,000 uncommitted records, and uses less than half of its share of MaxInFlightBytes.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the keys, values and headers of a subscription's unhandled records in memory. Each partition gets

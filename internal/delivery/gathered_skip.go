@@ -111,8 +111,9 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Perm
 	if mustRedeliver {
 		return ErrOutOfOrder
 	}
-	isAwaited := written && m.InLoad() // by the event that has carried it, which holds a worker and its permits
-	// StatementPermits are the same semaphore, so a delivery that held both could wait for itself.
+	// The event that has carried this skip waits for it, and holds a worker and its permits. So the skip must not wait for a permit.
+	isAwaited := written && m.InLoad()
+	// StatementPermits and permits are the same semaphore, so a delivery that held both could wait for itself.
 	if d.StatementPermits == nil && !isAwaited {
 		select {
 		case permits <- struct{}{}:

@@ -64,7 +64,8 @@ func operationOf(metadata message.Metadata) string {
 	return metadata[operationKey]
 }
 
-// Holds implements txcontext.Replies.
+// Holds reports whether a message that the handler publishes is the error reply to the handled command. It then sets cause, and the
+// publisher calls Hold. Holds also notes a request of the handler's own in asked, and drops the error reply if a successful one follows.
 func (r *replies) Holds(metadata message.Metadata) bool {
 	if operation := operationOf(metadata); operation != "" && operation != r.operation {
 		r.asked.Store(true)
@@ -82,7 +83,8 @@ func (r *replies) Holds(metadata message.Metadata) bool {
 	return false
 }
 
-// Hold implements txcontext.Replies.
+// Hold keeps the function that writes the error reply. withReply calls it if the handler returns nil. Otherwise leaveErrorReply moves it to
+// the Delivery.
 func (r *replies) Hold(send func(context.Context) error) { r.errorReply.Store(&send) }
 
 // withReply calls the handler. If the handler returns nil after an error reply, withReply undoes its writes, and writes only the reply.

@@ -36,7 +36,7 @@ import (
 // one message at a time, each skip would wait for the whole time.
 const gatherTime = 100 * time.Millisecond
 
-// lingerTime is how long a skip waits at least. The records behind it need that time to arrive, even if they were fetched long ago.
+// lingerTime is how long a group of overdue skips stays open. The records behind them need that time to arrive.
 const lingerTime = 5 * time.Millisecond
 
 type (

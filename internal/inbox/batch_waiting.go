@@ -20,9 +20,12 @@ const (
 	// fillWait is how long an event waits for a full batch while effects are quick. Afterwards a smaller batch may start, because
 	// the open transactions may have met slow effects.
 	fillWait = 10 * time.Millisecond
-	// burstWait is how long an event that has just been fetched waits for the others of its burst. burstWork is for how long their effects
-	// may run together, one after the other. justFetched is until when an event counts as just fetched.
-	burstWait, burstWork, justFetched = 4 * time.Millisecond, 25 * time.Millisecond, 20 * time.Millisecond
+	// burstWait is how long an event that has just been fetched waits for the others of its burst.
+	burstWait = 4 * time.Millisecond
+	// burstWork is the expected time of the waiting effects, added up, at which a burst stops waiting.
+	burstWork = 25 * time.Millisecond
+	// justFetched is how long after its fetch an event counts as part of a burst.
+	justFetched = 20 * time.Millisecond
 	// untilOneEnds is the wait of events that cannot start before an open transaction has ended.
 	untilOneEnds time.Duration = math.MaxInt64
 )

@@ -49,7 +49,8 @@ func (t *soleTx) failed(run *effectRun, err error) error {
 	defer stop()
 	f, err := t.observe(run, err)
 	state, confirmedOpen := failure.Usable, false
-	if !run.leftWriter { // pgx can panic if that goroutine's statement meets an open query
+	// Do not ask the server while a goroutine of the effect still writes: pgx can panic if its statement meets an open query.
+	if !run.leftWriter {
 		state, confirmedOpen = t.askState(f, err)
 	}
 	f.Tx = t.rollBack(state)

@@ -23,7 +23,7 @@ type allowance struct {
 type counts struct {
 	handled int // the events that have asked to step aside since the start
 	aside   int // the events that have stepped aside, and still wait for their rows
-	unsent  int // the latest of those, since take has last asked for a statement
+	unsent  int // those that have stepped aside since take last returned writeNow
 }
 
 // take reports whether the partition's next event may run before a handled one has its row. If so, call give when that row is stored.

@@ -25,7 +25,7 @@ import (
 // rowTime is how long a row waits for those of later events.
 const rowTime = 50 * time.Millisecond
 
-// noLingering suits rowTime, which counts from the ack and so has never passed before a row joins.
+// noLingering turns lingering off. A row's deadline counts from its ack, so the row is never overdue when it joins.
 const noLingering = 0
 
 var errNoRow = errors.New("the inbox has neither taken the row nor has it: look for a trigger or a policy on that table")

@@ -20,9 +20,11 @@ func (v *visit) skip(effect *delivery.Effect) (delivery.Result, error) {
 	permit := d.TakeStatementPermit()
 	defer permit.Give()
 	result, err := effect.Apply(d)
+	// No row had this id when the attempt asked (ask.go), so another event has taken it since. The next delivery chooses another id.
 	if v.id.wasFree && errors.Is(err, inbox.ErrPayloadMismatch) {
 		return delivery.Result{}, errRowAppeared
 	}
+	// If the event has its row, deliverAlone must store none.
 	v.recorded = result.Ending == delivery.Applied || result.Ending == delivery.Duplicate
 	return result, err
 }

@@ -142,9 +142,9 @@ func (g *Gatherer[Row]) newGroup(due time.Time) *group[Row] {
 	return p
 }
 
-// blocks reports whether the key's next member must wait until m has finished. The next member must wait if m, or an earlier member of
-// its key, was left out, or still may be, as in a Load. The message that was left out may still fail and be parked in the inbox. The key's next row must not be inserted
-// before then, or its statement would miss the parked event and overtake it.
+// blocks reports whether the key's next member must wait until m has finished. It must wait if m or an earlier member of its key was
+// left out. It must also wait if m is in a Load, which may still leave m out. A message that was left out may fail and be parked in
+// the inbox. The key's next row must not be inserted before then, or its statement would miss the parked event and overtake it.
 func (m *Member[Row]) blocks() bool {
 	return m != nil && (m.fate == leftOut || m.fate == taken || m.behind)
 }

@@ -61,17 +61,17 @@ func (c OwnChain) Run(d *delivery.Delivery, step delivery.Step) error {
 			s.settler.Logger.Error("A setting is ignored", errSettingsUnused, d.LogFields(nil))
 		}
 	})
-	state.enter()
+	state.enter() // until leave, the Subscription acts on no ack, so it sees all that is noted below
 	defer state.leave()
 	returned := false
 	defer func() { // only a panic keeps step from returning
-		isBehindSettler := d.AdmittedFor() != ""
+		isBehindSettler := d.AdmittedFor() != "" // a DeadLetter with a database has admitted d
 		c.state.chain.panicked.Store(!returned && isBehindSettler)
 	}()
-	d.Way = c
+	d.Way = c // the core now calls Transact and Stored below
 	err := step(d)
 	returned = true
-	state.verdict.noteRecorded(d.IsSettled())
+	state.verdict.noteRecorded(d.IsSettled()) // if a Settler has left the event in the inbox, any ack counts
 	// If the handler has acked by itself before an outage, the router can no longer nack. So the Subscription must refuse that ack.
 	metOutage := err != nil && inbox.IsInfrastructure(err)
 	state.verdict.noteInterrupted(metOutage && state.isAcked())

@@ -9,7 +9,7 @@ import "time"
 // handled or not. Fetching pauses at this number. The limit bounds how many records are delivered again after a crash.
 const maxUncommitted = 10_000
 
-// paceTime is the shortest time in which the pace of handlers is measured. Workers often finish together, which says nothing about their pace.
+// paceTime is the shortest time over which the handlers' pace is measured. Workers often finish together, so a shorter time misleads.
 const paceTime = 100 * time.Millisecond
 
 // stock raises the limit of a fast partition above MaxInFlight. After fetching resumes, new records need up to ResumeDelay to arrive.
@@ -40,8 +40,8 @@ func (p *Partition) Restock() {
 	}
 }
 
-// TakesFetched reports whether the partition takes records beyond its limit, if they are in memory already and a pause would discard
-// them. It does so if only their number has filled it, and it may keep a stock.
+// TakesFetched reports whether a full partition accepts fetched records that a pause would discard. It does so if it may keep a
+// stock, and has used less than half of maxUncommitted and half of its share of bytes.
 func (p *Partition) TakesFetched() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -5,6 +5,7 @@
 -- $1, $2: idle-in-transaction and lock limits as text with unit. $3 consumer, $4 topic. Arrays as text, in the order of each key:
 -- $5 event_ids, $6 types, $7 partitions, $8 offsets, $9 record times, $10 and $11 SHA-256 of the payloads and of the record keys,
 -- $12 the other ids, empty for none. $13 the caller's predecessors, or null.
+-- Before a handler, $1 and $2 are ignored, and the limits of the handler's transaction stay.
 -- One row: whether the level is read committed, and the inserted ids.
 -- Indexes: inbox_pkey, inbox_key_pkey, inbox_process_pkey, inbox_suspect_pkey, external_effect_pkey.
 with given as materialized (
