@@ -15,8 +15,8 @@ const patience = 100 * time.Millisecond
 
 // makeRoom waits briefly for full partitions and then pauses them, so that they do not block the other partitions. If all partitions are
 // full, makeRoom waits and pauses none: a pause would help no other partition, and it discards the records that the client has
-// prefetched. makeRoom returns when waitCtx ends. The messages that keepFetched adds get the values of ctx.
-func (s *groupSubscription) makeRoom(ctx, waitCtx context.Context) {
+// prefetched. makeRoom returns when waitCtx ends. The contexts ctx and polling are those of poll.
+func (s *groupSubscription) makeRoom(ctx, polling, waitCtx context.Context) {
 	var late <-chan time.Time
 	for full := s.full(); len(full) > 0; full = s.full() {
 		if late == nil && s.hasOthers(full) {
@@ -28,7 +28,7 @@ func (s *groupSubscription) makeRoom(ctx, waitCtx context.Context) {
 			for _, p := range full {
 				p.Restock()
 			}
-			s.keepFetched(ctx)
+			s.keepFetched(ctx, polling)
 			for _, p := range full {
 				s.pause(p)
 			}
@@ -60,14 +60,16 @@ func (s *groupSubscription) hasOthers(full []*keyqueue.Partition) bool {
 
 // keepFetched moves the records that the client has prefetched into the partitions, as far as the full ones take them. A pause would
 // discard those records, and after the pause they would wait for the running fetch, and so for up to fetchWait.
-func (s *groupSubscription) keepFetched(ctx context.Context) {
+func (s *groupSubscription) keepFetched(ctx, polling context.Context) {
 	refuses := func(p *keyqueue.Partition) bool { return !p.TakesFetched() }
 	for left := int(s.client.BufferedFetchRecords()); left > 0; left -= s.config.MaxInFlight {
 		if full := s.full(); len(full) == 0 || slices.ContainsFunc(full, refuses) {
 			return
 		}
-		s.dispatch(ctx, s.client.PollRecords(nil, min(left, s.config.MaxInFlight))) //nolint:staticcheck // nil means not to wait
+		fetches := s.client.PollRecords(nil, min(left, s.config.MaxInFlight)) //nolint:staticcheck // nil means not to wait
+		s.dispatch(ctx, fetches)
 		s.client.AllowRebalance()
+		s.renew(polling, fetches) // the client reports some errors only once, so poll would never see them
 	}
 }
 

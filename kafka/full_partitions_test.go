@@ -1,10 +1,12 @@
 package kafka_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/millrace-go/millrace/internal/tools/testkit"
 	"github.com/millrace-go/millrace/kafka"
@@ -30,4 +32,43 @@ func TestAPausedPartitionKeepsItsFetchedRecordsUnlessMaxInFlightIsSet(t *testing
 
 	testkit.Eventually(t, func() bool { return inFlight(s) == 1000 }, 30*time.Second, 20*time.Millisecond)
 	require.Equal(t, 256, inFlight(limited))
+}
+
+// The client reports the refusal only once. Here it comes with the records that a full partition keeps before its pause.
+func TestARefusedPartitionBeginsWhileAnotherIsFull(t *testing.T) {
+	t.Parallel()
+	cluster, broker := faulty(t)
+	topic := newTopic(t, broker, 2, nil)
+	produceTo := func(partition int32, n int) {
+		records := make([]*kgo.Record, n)
+		for i := range records {
+			records[i] = &kgo.Record{Topic: topic, Partition: partition, Key: []byte("k"), Value: []byte{byte(partition)}}
+		}
+		produceRaw(t, broker, records...)
+	}
+	const brief = 200 * time.Millisecond
+	messages := subscribe(t, subscriber(t, broker, kafka.SubscriberConfig{
+		ConsumerGroup: group(), MetadataMaxAge: brief, HandOverTimeout: brief, CloseTimeout: brief,
+	}), topic)
+	produceTo(1, 1)
+	testkit.Receive(t, messages).Ack()
+
+	asked := make(chan bool, 1)
+	filling, filled := context.WithCancel(t.Context())
+	defer filled()
+	refuseOffsetFetch(cluster, 2, func() {
+		asked <- true
+		<-filling.Done()
+	})
+	_, err := admin(t, broker).UpdatePartitions(t.Context(), 3, topic)
+	require.NoError(t, err)
+	testkit.Receive(t, asked)
+	produceTo(0, 1000)
+	testkit.Receive(t, messages) // stays unanswered, so the partition stays full
+	filled()
+
+	produceTo(2, 1)
+	for testkit.Receive(t, messages).Payload[0] != 2 {
+		t.Log("another partition has begun again")
+	}
 }

@@ -19,7 +19,19 @@ func TestARefusalToSayWhereAPartitionBeginsDoesNotStopIt(t *testing.T) {
 	t.Parallel()
 	cluster, broker := faulty(t)
 	topic := newTopic(t, broker, 1, nil)
+	refuseOffsetFetch(cluster, 0, func() {})
+	messages := subscribe(t, subscriber(t, broker, kafka.SubscriberConfig{ConsumerGroup: group(), MetadataMaxAge: 200 * time.Millisecond}), topic)
+	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: broker}, nil)
+	closed(t, p, err)
+	require.NoError(t, p.Publish(topic, keyed("k", 0, 1)...))
+	require.Equal(t, numbers(0, 1), bodies(t, messages, 1))
+}
+
+// refuseOffsetFetch has the coordinator refuse once to say where one partition begins. It reports no commit for the others.
+// The answer waits until hold has returned.
+func refuseOffsetFetch(cluster *kfake.Cluster, number int32, hold func()) {
 	cluster.ControlKey(int16(kmsg.OffsetFetch), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.SleepControl(hold)
 		r := request.(*kmsg.OffsetFetchRequest)
 		response := r.ResponseKind().(*kmsg.OffsetFetchResponse)
 		for _, g := range r.Groups {
@@ -30,7 +42,10 @@ func TestARefusalToSayWhereAPartitionBeginsDoesNotStopIt(t *testing.T) {
 				of.Topic, of.TopicID = asked.Topic, asked.TopicID
 				for _, n := range asked.Partitions {
 					partition := kmsg.NewOffsetFetchResponseGroupTopicPartition()
-					partition.Partition, partition.Offset, partition.ErrorCode = n, -1, kerr.TopicAuthorizationFailed.Code
+					partition.Partition, partition.Offset = n, -1
+					if n == number {
+						partition.ErrorCode = kerr.TopicAuthorizationFailed.Code
+					}
 					of.Partitions = append(of.Partitions, partition)
 				}
 				refused.Topics = append(refused.Topics, of)
@@ -39,11 +54,6 @@ func TestARefusalToSayWhereAPartitionBeginsDoesNotStopIt(t *testing.T) {
 		}
 		return response, nil, true // once
 	})
-	messages := subscribe(t, subscriber(t, broker, kafka.SubscriberConfig{ConsumerGroup: group(), MetadataMaxAge: 200 * time.Millisecond}), topic)
-	p, err := kafka.NewPublisher(kafka.PublisherConfig{Connection: broker}, nil)
-	closed(t, p, err)
-	require.NoError(t, p.Publish(topic, keyed("k", 0, 1)...))
-	require.Equal(t, numbers(0, 1), bodies(t, messages, 1))
 }
 
 // The topic was recreated. A member that had not noticed has committed an offset of the old topic.

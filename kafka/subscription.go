@@ -187,7 +187,7 @@ func (s *groupSubscription) poll(ctx, polling context.Context) {
 	failures := 0
 	untilSeek := s.stored.untilSeek(polling)
 	for polling.Err() == nil {
-		s.makeRoom(ctx, untilSeek)
+		s.makeRoom(ctx, polling, untilSeek)
 		fetches := s.client.PollRecords(untilSeek, s.config.MaxInFlight)
 		refuse := false
 		if polling.Err() == nil {
