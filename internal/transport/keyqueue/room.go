@@ -45,7 +45,9 @@ func (p *Partition) Restock() {
 func (p *Partition) TakesFetched() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.workers.config.ResumeDelay > 0 && len(p.prefix) < maxUncommitted/2 && p.bytes < p.workers.share.Load()/2
+	const overhead = 512 // of a record in memory; without it, many partitions of tiny records would take several times their shares
+	memory := p.bytes + int64(p.open)*overhead
+	return p.workers.config.ResumeDelay > 0 && len(p.prefix) < maxUncommitted/2 && memory < p.workers.share.Load()/2
 }
 
 // lacksRoom says whether reading must stop. The caller holds the mutex.

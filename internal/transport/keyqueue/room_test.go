@@ -122,3 +122,14 @@ func TestAPausedPartitionResumesSoonerWhenItsHandlersSpeedUp(t *testing.T) {
 		require.Equal(t, 7, handled, "at that pace, the 93 others last only 1.3 s")
 	})
 }
+
+func TestTinyRecordsCountWithTheirOverheadBeyondTheLimit(t *testing.T) {
+	workers := keyqueue.NewWorkers(keyqueue.Config{Parallelism: 1, MaxInFlight: 10, MaxInFlightBytes: 1 << 20, ResumeDelay: time.Second})
+	p := workers.NewPartition(t.Context(), 0, emptyMessages{})
+	defer p.Drop()
+	added := 0
+	for ; p.TakesFetched(); added++ {
+		p.Add(func(yield func(keyqueue.Record) bool) { yield(keyqueue.Record{Offset: int64(added), Content: added, Size: 1}) })
+	}
+	require.InDelta(t, 1024, added, 2)
+}
