@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	wmiddleware "github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/stretchr/testify/require"
 
 	"github.com/millrace-go/millrace/event"
@@ -113,4 +114,23 @@ func TestNoHandlerRunsBehindACarriedEventForAnotherProcess(t *testing.T) {
 	require.Equal(testkit.Promise(t), []string{"done done parked blocked blocked"}, testkit.Column[string](t, c.db, `
 		select distinct string_agg(state, ' ' order by event_id::int) from millrace.inbox group by event_id::int / 5`))
 	require.Len(t, c.reached(), 20, "no event is nacked")
+}
+
+// The skip b fails until it is nacked. If c had reached the router by then, the Deduplicator would ack its next delivery.
+func TestNoEventCarriesSkipsThroughADeduplicator(t *testing.T) {
+	t.Parallel()
+	c := newChoosy(t)
+	testkit.Exec(t, c.db, `create sequence tries;
+		create function refuse() returns trigger language plpgsql as $$ begin
+		  if nextval('tries') <= 4 then raise 'the disk fails' using errcode = 'io_error'; end if;
+		  return new; end $$;
+		create trigger refuse before insert on millrace.inbox for each row when (new.event_id = 'b') execute function refuse()`)
+	config := handlers.ConsumerConfig{Types: []string{"Paid"}, Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}}
+	c.subscribe(config, acceptAll, new(wmiddleware.Deduplicator).Middleware, c.p.Middleware)
+	c.send(typed("a", "name", "Paid"))
+	c.awaitRows("a done")
+	ofKey := func(id, name string) *message.Message { return typed(id, "name", name, event.PartitionKeyKey, "ann") }
+	c.send(ofKey("b", "Viewed"), ofKey("c", "Paid"), ofKey("d", "Paid"))
+	c.awaitCount(1, "event_id = 'd'")
+	require.Equal(testkit.Promise(t), "a done, b done, c done, d done", c.rows())
 }

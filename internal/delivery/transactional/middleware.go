@@ -15,6 +15,7 @@ import (
 
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
+	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 var (
@@ -78,7 +79,7 @@ func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFu
 	}
 	// Before the first event, warn if the consumer's inbox rows are under the handler's name, where no duplicate would be found.
 	s.compared.Do(func() { s.compareNames(d.Context()) })
-	s.hasMiddleware.Store(true)
+	s.looked.Do(func() { s.mayCarry.Store(!order.HasDeduplicatorAround(d.Context())) })
 	state.enter()
 	defer state.leave()
 	_, err := chain(msg)

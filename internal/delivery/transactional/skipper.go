@@ -33,13 +33,13 @@ func (s *Subscription) Skip(routes *delivery.Routes, handler message.HandlerFunc
 	return err
 }
 
-// carry keeps a message for the router behind the earlier skips of its key. Only the pipeline's Middleware can carry their rows, so
-// without it, carry waits for their commit. k may be nil.
-func (k *skipper) carry(ctx context.Context, hasMiddleware bool) (*delivery.CarriedSkips, error) {
+// carry keeps a message for the router behind the earlier skips of its key. Unless the message may carry their rows, carry
+// waits for their commit. k may be nil.
+func (k *skipper) carry(ctx context.Context, mayCarry bool) (*delivery.CarriedSkips, error) {
 	switch {
 	case k == nil:
 		return nil, nil
-	case hasMiddleware:
+	case mayCarry:
 		return k.core.CarrySkips(ctx)
 	}
 	return nil, delivery.AwaitSkips(ctx)

@@ -71,8 +71,10 @@ type Subscription struct {
 
 	// mistake is why the chain has last refused an event, until the inbox records one again.
 	mistake atomic.Pointer[error]
-	// hasMiddleware is true once a message has reached the pipeline's Middleware.
-	hasMiddleware atomic.Bool
+	// mayCarry is true once a message has reached the pipeline's Middleware, unless it has passed Watermill's Deduplicator. An event that
+	// carries skips is nacked if one of them is, and the Deduplicator would ack its next delivery unhandled.
+	mayCarry atomic.Bool
+	looked   sync.Once // sets mayCarry
 
 	compared                                 sync.Once  // runs compareNames for the first message
 	undelivered, unrecorded, panics, misfits outage.Log // each limits how often one kind of failure is logged
@@ -141,7 +143,7 @@ func (s *Subscription) Emit(msg *message.Message, out chan<- *message.Message, s
 		return
 	}
 	ctx = msg.Context()
-	carried, err := s.skipper.carry(ctx, s.hasMiddleware.Load())
+	carried, err := s.skipper.carry(ctx, s.mayCarry.Load())
 	if err != nil { // an earlier event of the key comes again first
 		delivery.ReturnUUID(msg)
 		msg.Nack()
