@@ -8,6 +8,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -133,4 +134,19 @@ func TestNoEventCarriesSkipsThroughADeduplicator(t *testing.T) {
 	c.send(ofKey("b", "Viewed"), ofKey("c", "Paid"), ofKey("d", "Paid"))
 	c.awaitCount(1, "event_id = 'd'")
 	require.Equal(testkit.Promise(t), "a done, b done, c done, d done", c.rows())
+}
+
+// The nack ends the event's context. A statement under that context could commit unconfirmed, and its skips would count as duplicates.
+func TestSkipsAreNoDuplicatesAfterANackOfTheEventThatCarriesThem(t *testing.T) {
+	t.Parallel()
+	c := newChoosy(t)
+	c.sendGroups(20, "Viewed", "Viewed", "Paid")
+	var seen sync.Map
+	c.subscribe(handlers.ConsumerConfig{Types: []string{"Paid"}}, func(msg *message.Message) error {
+		if _, again := seen.LoadOrStore(string(msg.Payload), true); !again {
+			msg.Nack()
+		}
+		return nil
+	})
+	c.await(c.metrics, `millrace_consumer_applied_total{consumer="billing"} 60`)
 }

@@ -49,11 +49,24 @@ func (g *Gatherer[Row]) Take(last *Member[Row]) (load *Load[Row], earlier *Membe
 // End lets the members continue. written has the ids of the rows that have committed, and all other members are left out.
 func (l *Load[Row]) End(written []string) { l.gatherer.end(&l.group, written) }
 
-// Write stores the rows by the Gatherer's own statement, and returns the ids for End.
+// Write stores the rows by the Gatherer's own statement, and returns the ids for End. It uses only the values of ctx, because the answer
+// to the key's next message ends that context. The statement is cancelled if the last member stops waiting, as after a forced cancellation.
 func (l *Load[Row]) Write(ctx context.Context) (written []string) {
-	if ctx.Err() != nil {
+	gone := l.group.members[len(l.group.members)-1].finished
+	select {
+	case <-gone:
 		return nil
+	default:
 	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	go func() {
+		select {
+		case <-gone:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	return l.gatherer.write(ctx, l.Rows)
 }
 
