@@ -150,3 +150,18 @@ func TestSkipsAreNoDuplicatesAfterANackOfTheEventThatCarriesThem(t *testing.T) {
 	})
 	c.await(c.metrics, `millrace_consumer_applied_total{consumer="billing"} 60`)
 }
+
+func TestTheHookOfADuplicateFollowsThoseOfItsSkips(t *testing.T) {
+	s := newSkipper(t, release{config: handlers.ConsumerConfig{Parallelism: 1}})
+	const events = 20 * 3 * releaseKeys
+	duplicates := make(chan string, events)
+	s.service.OnDuplicate = func(_ string, msg *message.Message) { duplicates <- string(msg.Payload) }
+	s.send(20, "viewed", "viewed", "placed")
+	s.run()
+	s.await("done 120, skipped viewed open 240")
+	s.sent = 0
+	s.send(20, "viewed", "viewed", "placed")
+	for n := range events {
+		require.Equal(t, strconv.Itoa(n), testkit.Receive(t, duplicates))
+	}
+}

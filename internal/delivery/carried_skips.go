@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -35,6 +36,9 @@ var errSkipsFirst = fmt.Errorf("an earlier skip of the key needs its own deliver
 type CarriedSkips struct {
 	of   *skips
 	last *gathered
+
+	// hookWaits means that the event is a duplicate, and that DeliverAlone must call its hook after the skips' own deliveries.
+	hookWaits atomic.Bool
 
 	mu      sync.Mutex
 	load    *gather.Load[roster.Arrival] // nil once the skips have continued
