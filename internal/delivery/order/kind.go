@@ -165,9 +165,6 @@ func around(ctx context.Context) []runtime.Frame {
 	return append(callers.Frames(), outer...)
 }
 
-// HasDeduplicatorAround reports whether Watermill's Deduplicator is among the callers.
-func HasDeduplicatorAround(ctx context.Context) bool { return ofFrames(around(ctx))&Deduplicator != 0 }
-
 // DropsNextAttempt reports whether returning an error would lose the message. That is so if the next attempt must pass a
 // Deduplicator, and no middleware stores the message first. DeadLetter stores no message in an outage.
 func DropsNextAttempt(ctx context.Context, outage bool) bool {

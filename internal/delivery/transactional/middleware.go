@@ -15,7 +15,6 @@ import (
 
 	"github.com/millrace-go/millrace/internal/delivery"
 	"github.com/millrace-go/millrace/internal/delivery/lostcontext"
-	"github.com/millrace-go/millrace/internal/delivery/order"
 )
 
 var (
@@ -56,6 +55,7 @@ func (s *Subscription) Core(h message.HandlerFunc) message.HandlerFunc {
 		d := delivery.New(original)
 		d.Way, d.Carried = state, state.carried
 		err := core.Run(&d)
+		s.mayCarry.Store(!core.IsBehindDeduplicator(&d))
 		state.verdict.noteRecorded(d.IsSettled())
 		passOnPoisonMark(original, msg)
 		return nil, err
@@ -79,7 +79,6 @@ func (s *Subscription) Serve(msg *message.Message, chain, next message.HandlerFu
 	}
 	// Before the first event, warn if the consumer's inbox rows are under the handler's name, where no duplicate would be found.
 	s.compared.Do(func() { s.compareNames(d.Context()) })
-	s.looked.Do(func() { s.mayCarry.Store(!order.HasDeduplicatorAround(d.Context())) })
 	state.enter()
 	defer state.leave()
 	_, err := chain(msg)

@@ -74,7 +74,6 @@ type Subscription struct {
 	// mayCarry is true once a message has reached the pipeline's Middleware, unless it has passed Watermill's Deduplicator. An event that
 	// carries skips is nacked if one of them is, and the Deduplicator would ack its next delivery unhandled.
 	mayCarry atomic.Bool
-	looked   sync.Once // sets mayCarry
 
 	compared                                 sync.Once  // runs compareNames for the first message
 	undelivered, unrecorded, panics, misfits outage.Log // each limits how often one kind of failure is logged
