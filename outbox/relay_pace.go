@@ -31,10 +31,6 @@ const (
 	shortGather  = 20 * time.Millisecond
 	longGather   = 35 * time.Millisecond
 
-	// spreadPause is the pause in a flow that is dense only as the sum of its topics, such as that of a chain of handlers. Its consumers
-	// share few statements, as in a light flow. But lightPause would cost the broker and the database more than it gains.
-	spreadPause = 12 * time.Millisecond
-
 	// receiptPause is the pause between two statements that write receipts under a steady flow. It leaves the timer some room below
 	// the 250 ms that the manual promises.
 	receiptPause = 240 * time.Millisecond
@@ -66,7 +62,6 @@ type pace struct {
 	sparse    int           // gathered reads since a read last found two events or more
 	rate      float64       // events a second, as of the last read, with at most flowEvents from each read
 	fullRate  float64       // like rate, but it counts all events of each read
-	topicRate float64       // like fullRate, but for an average topic of each read
 	last      time.Time
 	woken     time.Time // by the last wake-up
 	unread    bool      // no read has begun since then
@@ -78,11 +73,11 @@ func (p *pace) wake(now time.Time) { p.woken, p.unread, p.pause = now, true, wok
 // begin records the start of a read.
 func (p *pace) begin() { p.unread = false }
 
-// after records a read that found this many events of this many topics, and returns the pause until the next read.
-func (p *pace) after(found, topics int, now time.Time, longest time.Duration) time.Duration {
+// after records a read that found this many events, and returns the pause until the next read.
+func (p *pace) after(found int, now time.Time, longest time.Duration) time.Duration {
 	found, p.behind = found+p.behind, 0
 	elapsed := now.Sub(p.last)
-	p.count(found, topics, now)
+	p.count(found, now)
 	if p.flowHasEnded() {
 		p.rate, p.sparse = 0, 0
 	}
@@ -105,11 +100,10 @@ func (p *pace) after(found, topics int, now time.Time, longest time.Duration) ti
 }
 
 // count adds a read to the rates.
-func (p *pace) count(found, topics int, now time.Time) {
+func (p *pace) count(found int, now time.Time) {
 	remembered := p.remembered(now)
 	p.rate = p.rate*remembered + float64(min(found, flowEvents))/rateMemory.Seconds()
 	p.fullRate = p.fullRate*remembered + float64(found)/rateMemory.Seconds()
-	p.topicRate = p.topicRate*remembered + float64(found)/float64(max(topics, 1))/rateMemory.Seconds()
 	p.last = now
 	if found >= 2 {
 		p.sparse = 0
@@ -130,9 +124,6 @@ func (p *pace) flowHasEnded() bool {
 func (p *pace) gatherPause(found int, elapsed time.Duration) time.Duration {
 	if !p.isDense() {
 		return lightPause
-	}
-	if p.topicRate < denseRate {
-		return spreadPause
 	}
 	enough := elapsed * gatherEvents / time.Duration(max(found, 1))
 	return min(max(enough, shortGather), longGather)

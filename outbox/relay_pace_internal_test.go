@@ -12,9 +12,8 @@ import (
 // flow plays reads against events that arrive at a fixed interval. Unless it gathers, the relay is woken by each event.
 type flow struct {
 	pace
-	now    time.Time
-	reads  int
-	topics int
+	now   time.Time
+	reads int
 }
 
 func (f *flow) play(interval, length time.Duration) {
@@ -40,7 +39,7 @@ func (f *flow) playAt(interval func() time.Duration, length time.Duration) {
 			f.wake(f.now)
 		}
 		f.begin()
-		pause := f.after(found, min(found, f.topics), f.now, time.Second)
+		pause := f.after(found, f.now, time.Second)
 		if !f.gathering {
 			pause = min(pause, max(next.Sub(f.now), tightPoll))
 		}
@@ -48,7 +47,7 @@ func (f *flow) playAt(interval func() time.Duration, length time.Duration) {
 	}
 }
 
-func newFlow() *flow { return &flow{pause: tightPoll, topics: 1, now: time.Unix(1_000_000, 0)} }
+func newFlow() *flow { return &flow{pause: tightPoll, now: time.Unix(1_000_000, 0)} }
 
 func TestADenseFlowSharesReadsAndReceipts(t *testing.T) {
 	f := newFlow()
@@ -57,7 +56,7 @@ func TestADenseFlowSharesReadsAndReceipts(t *testing.T) {
 	require.True(t, f.gathering)
 	require.True(t, f.gathersReceipts(f.now))
 
-	require.Equal(t, tightPoll, f.after(0, 1, f.now, time.Second), "a commit after the flow's end may not notify")
+	require.Equal(t, tightPoll, f.after(0, f.now, time.Second), "a commit after the flow's end may not notify")
 	require.False(t, f.gathering)
 }
 
@@ -65,15 +64,6 @@ func TestThePauseFollowsTheRate(t *testing.T) {
 	for rate, pause := range map[int]int{150: 8, 200: 8, 250: 8, 400: 25, 600: 20, 10_000: 20} {
 		f, interval := newFlow(), time.Second/time.Duration(rate)
 		f.play(interval, 100*time.Second)
-		require.InDelta(t, pause, 100_000/float64(f.reads), 1, "milliseconds between reads, at %d events a second", rate)
-	}
-}
-
-func TestAFlowThatIsDenseOnlyInTheSumOfItsTopicsWaitsLess(t *testing.T) {
-	for rate, pause := range map[int]int{200: 8, 600: 12, 3000: 20} {
-		f := newFlow()
-		f.topics = 3
-		f.play(time.Second/time.Duration(rate), 100*time.Second)
 		require.InDelta(t, pause, 100_000/float64(f.reads), 1, "milliseconds between reads, at %d events a second", rate)
 	}
 }
@@ -90,11 +80,11 @@ func TestTheReadsOfEventsAtRandomTimes(t *testing.T) {
 func TestALightFlowOutlastsAFewEmptyReads(t *testing.T) {
 	f := newFlow()
 	f.play(5*time.Millisecond, time.Second)
-	pause := f.after(2, 1, f.now, time.Second)
+	pause := f.after(2, f.now, time.Second)
 	var waited time.Duration
 	for f.gathering {
 		waited += pause
-		pause = f.after(0, 1, f.now.Add(waited), time.Second)
+		pause = f.after(0, f.now.Add(waited), time.Second)
 	}
 	require.Equal(t, 64*time.Millisecond, waited)
 	require.Equal(t, tightPoll, pause, "a commit after the flow's end may not notify")
@@ -131,9 +121,9 @@ func TestAWakeUpIsFollowedByReadsForCommitsThatDidNotNotify(t *testing.T) {
 		f.pause = time.Second
 		f.wake(f.now)
 		f.begin()
-		require.Equal(t, 50*time.Millisecond, f.after(found, 1, f.now, time.Second))
-		require.Equal(t, 100*time.Millisecond, f.after(0, 1, f.now, time.Second))
-		require.Equal(t, 10*time.Millisecond, f.after(1, 1, f.now, 10*time.Millisecond), "PollInterval is the limit")
+		require.Equal(t, 50*time.Millisecond, f.after(found, f.now, time.Second))
+		require.Equal(t, 100*time.Millisecond, f.after(0, f.now, time.Second))
+		require.Equal(t, 10*time.Millisecond, f.after(1, f.now, 10*time.Millisecond), "PollInterval is the limit")
 	}
 }
 
@@ -141,18 +131,18 @@ func TestAWakeUpDuringAReadIsNotLost(t *testing.T) {
 	f := newFlow()
 	f.begin()
 	f.wake(f.now)
-	require.Equal(t, tightPoll, f.after(1, 1, f.now, time.Second))
+	require.Equal(t, tightPoll, f.after(1, f.now, time.Second))
 }
 
 func TestARelayPollsQuicklyWhenWakeUpsHaveStopped(t *testing.T) {
 	f := newFlow()
 	f.play(50*time.Millisecond, time.Second)
-	require.Equal(t, tightPoll, f.after(1, 1, f.now.Add(time.Second), time.Second))
+	require.Equal(t, tightPoll, f.after(1, f.now.Add(time.Second), time.Second))
 }
 
 func TestOneLargeTransactionIsNoFlow(t *testing.T) {
 	f := newFlow()
-	require.Equal(t, tightPoll, f.after(5000, 1, f.now, time.Second))
+	require.Equal(t, tightPoll, f.after(5000, f.now, time.Second))
 	require.False(t, f.gathersReceipts(f.now))
 }
 
@@ -173,7 +163,7 @@ func TestAChainOfEventsIsRarelyMadeToWait(t *testing.T) {
 func (f *flow) awaitEvent(step time.Duration) time.Duration {
 	began, committed := f.now, f.now.Add(step)
 	for found := 1; f.now.Before(committed); found = 0 {
-		f.now = f.now.Add(f.after(found, 1, f.now, time.Second))
+		f.now = f.now.Add(f.after(found, f.now, time.Second))
 		if !f.gathering {
 			f.now = committed // the commit wakes the relay
 		}
@@ -184,9 +174,9 @@ func (f *flow) awaitEvent(step time.Duration) time.Duration {
 func TestGatheringKeepsAShortPollInterval(t *testing.T) {
 	f := newFlow()
 	f.play(time.Millisecond, time.Second)
-	require.Equal(t, 10*time.Millisecond, f.after(10, 1, f.now, 10*time.Millisecond))
+	require.Equal(t, 10*time.Millisecond, f.after(10, f.now, 10*time.Millisecond))
 
 	light := newFlow()
 	light.play(5*time.Millisecond, time.Second)
-	require.Equal(t, 2*time.Millisecond, light.after(2, 1, light.now, 2*time.Millisecond))
+	require.Equal(t, 2*time.Millisecond, light.after(2, light.now, 2*time.Millisecond))
 }

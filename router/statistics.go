@@ -16,9 +16,10 @@ const (
 )
 
 // renewStatistics ends the plans that sessions made while the consumers' tables were tiny. Those plans can read a whole backlog for
-// each event. A failure needs no person, because autovacuum does the same later.
+// each event. A failure needs no person, because autovacuum does the same later. The first pauses are shorter, because a new
+// inbox grows fastest in the backlog after a start.
 func (r *Router) renewStatistics(ctx context.Context) {
-	for pause := time.Duration(0); r.awaitGrowth(ctx, pause) && r.outage.Wait(ctx) == nil; pause = statisticsInterval {
+	for pause := time.Duration(0); r.awaitGrowth(ctx, pause) && r.outage.Wait(ctx) == nil; pause = min(2*pause+time.Second, statisticsInterval) {
 		r.mu.Lock()
 		consumes := len(r.declared) > 0
 		r.mu.Unlock()
