@@ -129,7 +129,9 @@ func TestTinyRecordsCountWithTheirOverheadBeyondTheLimit(t *testing.T) {
 	defer p.Drop()
 	added := 0
 	for ; p.TakesFetched(); added++ {
-		p.Add(func(yield func(keyqueue.Record) bool) { yield(keyqueue.Record{Offset: int64(added), Content: added, Size: 1}) })
+		p.Add(func(yield func(keyqueue.Record) bool) {
+			yield(keyqueue.Record{Offset: int64(added), Content: added, Size: 1})
+		})
 	}
 	require.InDelta(t, 1024, added, 2)
 }
