@@ -77,11 +77,6 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 			return err
 		}
 	}
-	// If the search by time finds nothing, kadm asks for the end, which may be past a record that has just come.
-	ends, err := t.ends(ctx, topic)
-	if err != nil {
-		return err
-	}
 	listed, err := ask.Kafka(t.client).ListOffsetsAfterMilli(ctx, max(from.UnixMilli(), 0), topic)
 	next, err := offsetsOf(topic, listed, err)
 	if err != nil {
@@ -90,8 +85,7 @@ func (t *topics) start(ctx context.Context, topic string, from time.Time) (err e
 	t.followed[topic] = &progress{next: next}
 	starts := map[int32]kgo.Offset{}
 	for partition, offset := range next {
-		next[partition] = min(offset, ends[partition])
-		starts[partition] = kgo.NewOffset().At(next[partition])
+		starts[partition] = kgo.NewOffset().At(offset)
 	}
 	t.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: starts})
 	return nil

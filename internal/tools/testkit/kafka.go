@@ -115,11 +115,13 @@ func Latecomer(t testing.TB, record *kgo.Record) []string {
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
 	producer, searched := ClientOn(t, cluster.ListenAddrs()), false
-	cluster.ControlKey(kmsg.ListOffsets.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
-		if searched {
+	cluster.Control(func(request kmsg.Request) (kmsg.Response, error, bool) {
+		list, isList := request.(*kmsg.ListOffsetsRequest)
+		switch {
+		case searched && (isList || request.Key() == kmsg.Fetch.Int16()):
 			cluster.DropControl()
 			cluster.SleepControl(func() { assert.NoError(t, producer.ProduceSync(t.Context(), record).FirstErr()) })
-		} else if list, ok := request.(*kmsg.ListOffsetsRequest); ok {
+		case isList:
 			searched = list.Topics[0].Partitions[0].Timestamp >= 0
 		}
 		return nil, nil, false
