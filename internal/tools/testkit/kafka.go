@@ -132,7 +132,7 @@ func Latecomer(t testing.TB, record *kgo.Record) []string {
 // Group returns an unused consumer group name, so that members from earlier tests cannot delay the group.
 func Group(t testing.TB) string {
 	t.Helper()
-	return uniqueName(t, "group", 200)
+	return uniqueName(t, "group", 90) // it may name a consumer too, whose limit is 100, and a test may add a suffix
 }
 
 // Commit commits an offset of partition 0 for a group without members. It waits for the group's coordinator.
