@@ -117,6 +117,14 @@ func TestNoHandlerRunsBehindACarriedEventForAnotherProcess(t *testing.T) {
 	require.Len(t, c.reached(), 20, "no event is nacked")
 }
 
+// seenKeys replaces the Deduplicator's own repository, whose goroutine never ends.
+type seenKeys struct{ keys sync.Map }
+
+func (s *seenKeys) IsDuplicate(_ context.Context, key string) (bool, error) {
+	_, seen := s.keys.LoadOrStore(key, true)
+	return seen, nil
+}
+
 // The skip b fails until it is nacked. If c had reached the router by then, the Deduplicator would ack its next delivery.
 func TestNoEventCarriesSkipsThroughADeduplicator(t *testing.T) {
 	t.Parallel()
@@ -127,7 +135,7 @@ func TestNoEventCarriesSkipsThroughADeduplicator(t *testing.T) {
 		  return new; end $$;
 		create trigger refuse before insert on millrace.inbox for each row when (new.event_id = 'b') execute function refuse()`)
 	config := handlers.ConsumerConfig{Types: []string{"Paid"}, Retry: &middleware.Retry{MaxRetries: 1, InitialInterval: time.Millisecond}}
-	c.subscribe(config, acceptAll, new(wmiddleware.Deduplicator).Middleware, c.p.Middleware)
+	c.subscribe(config, acceptAll, (&wmiddleware.Deduplicator{Repository: new(seenKeys)}).Middleware, c.p.Middleware)
 	c.send(typed("a", "name", "Paid"))
 	c.awaitRows("a done")
 	ofKey := func(id, name string) *message.Message { return typed(id, "name", name, event.PartitionKeyKey, "ann") }
