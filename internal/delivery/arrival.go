@@ -29,7 +29,7 @@ func (d *Delivery) arrival() arrival {
 func (s *Settler) asArrived(d *Delivery, a arrival) *Delivery {
 	kept := new(*d)
 	kept.delivered = d.Message
-	kept.Message = a.toStore(d.ctx, s.mustNoteUUID(d, a.uuid))
+	kept.Message = a.toStore(d.Context(), s.mustNoteUUID(d, a.uuid))
 	kept.failures = d.inherited.failures // the round's own failures are in its RetryError, and must not count twice
 	kept.identifyAgain()
 	return kept

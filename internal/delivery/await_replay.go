@@ -27,7 +27,7 @@ func (s *Settler) awaitReplay(d *Delivery, failed error) error {
 	d.suspendAdmission() // the crash guard may have to run the replayed event alone
 	wait := s.waits.Wait(d.ForHealth())
 	defer wait.End()
-	untilStop, cancel := untilStopping(d.ctx, d.Stop)
+	untilStop, cancel := untilStopping(d.Context(), d.Stop)
 	defer cancel()
 	for polls := 1; ; polls++ {
 		runs, err := s.replayRuns(d)
@@ -47,7 +47,7 @@ func (s *Settler) awaitReplay(d *Delivery, failed error) error {
 func (s *Settler) replayRuns(d *Delivery) (runs bool, err error) {
 	permit := d.TakeStatementPermit()
 	defer permit.Give()
-	ctx, cancel := postgres.Settling(d.ctx)
+	ctx, cancel := postgres.Settling(d.Context())
 	defer cancel()
 	record := d.event.Delivery
 	err = postgres.QueryRow(ctx, s.DB, postgres.Statement(replayRunsSQL, s.Schema), d.event.Consumer, record.Topic, columns.WaitHash(record.Key)).Scan(&runs)

@@ -46,7 +46,7 @@ func (w *duplicateWarnings) noteHandler(d *Delivery) {
 		return
 	}
 	w.notedHandler.Do(func() {
-		key, name := w.firstHandlerKey(d), message.HandlerNameFromCtx(d.ctx)
+		key, name := w.firstHandlerKey(d), message.HandlerNameFromCtx(d.Context())
 		if name == "" {
 			return
 		}

@@ -75,7 +75,7 @@ func eventRoutedElsewhere(err error, eventID string) *roster.Unrouted {
 
 // parkForOtherProcess parks an event for the process that knows its type and format.
 func (s *Settler) parkForOtherProcess(d *Delivery, left Result) error {
-	ctx, cancel := postgres.Settling(d.ctx)
+	ctx, cancel := postgres.Settling(d.Context())
 	defer cancel()
 	e := d.toStore(nil)
 	e.InOrder = s.keepsOrderWhenLeft(d, left)

@@ -56,7 +56,7 @@ func AwaitSkips(ctx context.Context) error {
 
 // GatherOr records a simple skip together with others. For any other event, it calls alone, behind the earlier skips of the key.
 func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
-	position := transport.KeyPositionOf(d.ctx)
+	position := transport.KeyPositionOf(d.Context())
 	if position == nil || !c.config.KeyQueues { // only a subscriber with key queues lets a message step aside
 		return alone(d)
 	}
@@ -64,7 +64,7 @@ func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 	eventType, isSimple := c.simpleSkip(d)
 	if isSimple && position.Claim(d.Message) { // Claim asks whether the message may step aside
 		// The shared statement bypasses the Settler, so wait here during a pause or an outage.
-		if !c.settler.AwaitResume(d.ctx, c.config.Name) || c.config.Outage.Wait(d.ctx) != nil {
+		if !c.settler.AwaitResume(d.Context(), c.config.Name) || c.config.Outage.Wait(d.Context()) != nil {
 			return ErrStopping
 		}
 		if m := c.config.Routes.skips.join(d, eventType, before, position.Fetched); m != nil {
@@ -76,11 +76,11 @@ func (c *Consumer) GatherOr(d *Delivery, alone Step) error {
 			return c.finishGathered(d, m, before, position.Spare, eventType, alone)
 		}
 	}
-	carried, err := c.CarrySkips(d.ctx)
+	carried, err := c.CarrySkips(d.Context())
 	if err != nil {
 		return err
 	}
-	defer carried.End(d.ctx)
+	defer carried.End(d.Context())
 	d.Carried = carried
 	return alone(d)
 }
@@ -105,9 +105,9 @@ func (c *Consumer) simpleSkip(d *Delivery) (eventType string, ok bool) {
 func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Permits, eventType string, alone Step) (err error) {
 	keyMayContinue := false
 	defer func() { m.Finish(keyMayContinue) }()
-	written := m.Written(d.ctx)
-	inOrder := before.Await(d.ctx)
-	mustRedeliver := !written && (!inOrder || Stopping(d.ctx)) // a committed row is acked in any case
+	written := m.Written(d.Context())
+	inOrder := before.Await(d.Context())
+	mustRedeliver := !written && (!inOrder || Stopping(d.Context())) // a committed row is acked in any case
 	if mustRedeliver {
 		return ErrOutOfOrder
 	}
@@ -118,8 +118,8 @@ func (c *Consumer) finishGathered(d *Delivery, m, before *gathered, permits Perm
 		select {
 		case permits <- struct{}{}:
 			defer permits.Give()
-		case <-d.ctx.Done():
-			return d.ctx.Err()
+		case <-d.Context().Done():
+			return d.Context().Err()
 		}
 	}
 	if written {

@@ -105,7 +105,7 @@ func routeRemoved(eventType string) error {
 
 // wasAttempted reports whether a handler had the event before this delivery.
 func (d *Delivery) wasAttempted() bool {
-	return d.event.Returned.Own || d.event.Replayed && inbox.ClaimOf(d.ctx).Attempted // this consumer's dead letter, or a row with attempts
+	return d.event.Returned.Own || d.event.Replayed && inbox.ClaimOf(d.Context()).Attempted // this consumer's dead letter, or a row with attempts
 }
 
 // insertableType returns the event's type, and whether the event has no route and its inbox row can be inserted as a skip.
@@ -128,7 +128,7 @@ func (s *skips) insertableType(d *Delivery) (eventType string, ok bool) {
 // transaction.
 func (s *skips) join(d *Delivery, eventType string, before *gathered, fetched time.Time) *gathered {
 	row := roster.Arrival{EventID: d.event.ID, Type: eventType, Delivery: d.event.Delivery, Payload: d.event.Payload, OtherID: d.OtherRowID}
-	return s.gatherer.Join(d.ctx, row.EventID, row, before, fetched.Add(gatherTime))
+	return s.gatherer.Join(d.Context(), row.EventID, row, before, fetched.Add(gatherTime))
 }
 
 func (s *skips) insertSkips(ctx context.Context, events []roster.Arrival) []string {

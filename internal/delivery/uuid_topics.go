@@ -34,7 +34,7 @@ type uuidTopics struct {
 // Releases up to 0.13.0 store such a message as a mismatch if its payload differs, and an operator may have replayed that dead letter. Its
 // row must still be found, or the event would take effect twice.
 func (u *uuidTopics) chooseTopicID(d *Delivery) error {
-	ctx, cancel := postgres.Settling(d.ctx)
+	ctx, cancel := postgres.Settling(d.Context())
 	defer cancel()
 	e := d.event
 	id := header.MismatchID(e.ID, e.Payload) // the id of such a dead letter

@@ -133,7 +133,7 @@ var bugs = []bug{
 	{
 		name: "a suspect runs with other events", what: "a healthy event becomes a dead letter because another one crashed their process",
 		edits: []edit{
-			{"internal/delivery/crash_guard.go", "enter(d.ctx, wholeProcess, aloneWait)", "enter(d.ctx, 1, aloneWait)"},
+			{"internal/delivery/crash_guard.go", "enter(d.Context(), wholeProcess, aloneWait)", "enter(d.Context(), 1, aloneWait)"},
 			{"internal/delivery/crash_guard.go", "e, wholeProcess), nil\n		}\n		processGate.Release(wholeProcess)", "e, 1), nil\n		}\n		processGate.Release(1)"},
 		},
 		scenarios: []scenario{in("./middleware", "TestOnlyTheEventThatCrashesItsProcessBecomesADeadLetter")},
@@ -272,7 +272,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a call ends with its partition", what: "a rebalance cancels a call, and the next process makes it again",
-		edits:     []edit{{"internal/delivery/call.go", "untilForceCancel(d.ctx, c.config.Calls.ForceCancel)", "context.WithCancel(d.ctx)"}},
+		edits:     []edit{{"internal/delivery/call.go", "untilForceCancel(d.Context(), c.config.Calls.ForceCancel)", "context.WithCancel(d.Context())"}},
 		scenarios: []scenario{in("./integration/calls", "TestCallOutlastsItsPartition")},
 	},
 	{
@@ -289,7 +289,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a gathered skip acknowledged before its row", what: "an offset passes an event of which the inbox knows nothing",
-		edits:     []edit{{"internal/delivery/gathered_skip.go", "written := m.Written(d.ctx)", "written := true"}},
+		edits:     []edit{{"internal/delivery/gathered_skip.go", "written := m.Written(d.Context())", "written := true"}},
 		scenarios: []scenario{in("./pipeline", "TestNoOffsetPassesAnUnwrittenSkip")},
 	},
 }

@@ -94,8 +94,11 @@ func (a *asker) isNew(ctx context.Context, e inbox.Event, uuid string, place key
 func (a *asker) askAhead(d *delivery.Delivery, place keyPlace) func() {
 	e := d.Event()
 	askFor := a.lookahead.runsOut(e.Delivery.Partition)
+	if askFor == 0 {
+		return func() {}
+	}
 	behind := askable(place.behind(askFor))
-	if askFor == 0 || len(behind) < askFor {
+	if len(behind) < askFor {
 		return func() {}
 	}
 	next := a.lookahead.begin(e.Delivery.Partition, behind)

@@ -36,7 +36,7 @@ const usualConsole = "127.0.0.1:8480"
 const forgetClusterSQL = `update {{schema}}.outbox_kafka set cluster_id = null`
 
 // Console serves the web console while work runs.
-type Console func(ctx context.Context, db *sql.DB, c config.Config, work func(context.Context) error) error
+type Console func(ctx context.Context, db *sql.DB, c config.Config, work web.Work) error
 
 type dev struct {
 	*command.App
@@ -165,8 +165,8 @@ func (d dev) serve(ctx context.Context, c config.Config, s *command.Services, ar
 		creating.Go(func() { topics.run(lasting) })
 	}
 
-	work := func(serving context.Context) (err error) {
-		if err := d.announce(c, s, web.URL(serving), len(args) == 0); err != nil {
+	work := func(serving context.Context, consoleURL string) (err error) {
+		if err := d.announce(c, s, consoleURL, len(args) == 0); err != nil {
 			return err
 		}
 		if len(args) == 0 {

@@ -224,10 +224,10 @@ func (a *app) demoOn(
 func (a *app) showDemo(ctx context.Context, db *sql.DB, settings config.Console, shop demo.Config) error {
 	settings.Environment = cmp.Or(settings.Environment, "demo")
 	pages := console.Config{Schema: shop.Schema, Connection: shop.Brokers, Logger: shop.Logger}
-	return web.Serve(ctx, db, settings, pages, "demo", func(ctx context.Context) error {
+	return web.Serve(ctx, db, settings, pages, "demo", func(ctx context.Context, url string) error {
 		return demo.Live(ctx, db, shop, func() {
 			a.Progress().Finish()
-			a.Say("The shop is open. Watch it at %s\nPress Ctrl-C to stop.", web.URL(ctx))
+			a.Say("The shop is open. Watch it at %s\nPress Ctrl-C to stop.", url)
 		})
 	})
 }

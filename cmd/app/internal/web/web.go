@@ -17,9 +17,12 @@ import (
 	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
+// Work runs while the console is open at url.
+type Work func(ctx context.Context, url string) error
+
 // Serve listens on the configured address and serves the console while work runs. If the server fails, it cancels work's context.
 // Without a password or a proxy's header, every request counts as one of localUser. The environment's default name is the database's.
-func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages console.Config, localUser string, work func(context.Context) error) error {
+func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages console.Config, localUser string, work Work) error {
 	l, err := newLogin(settings, localUser, pages.Logger)
 	if err != nil {
 		return fmt.Errorf("console: %w", err)
@@ -54,7 +57,7 @@ func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages conso
 	if Unguarded(l.Console) {
 		pages.Logger.Info("The console has no password. Put no proxy in front of it: the proxy's clients would all be operators", nil)
 	}
-	err = work(context.WithValue(working, urlKey{}, url))
+	err = work(working, url)
 
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
@@ -65,12 +68,4 @@ func Serve(ctx context.Context, db *sql.DB, settings config.Console, pages conso
 		err = errors.Join(err, fmt.Errorf("the console stopped unexpectedly: %w", why))
 	}
 	return err
-}
-
-type urlKey struct{}
-
-// URL returns the console's address to the work of Serve.
-func URL(ctx context.Context) string {
-	url, _ := ctx.Value(urlKey{}).(string)
-	return url
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/base64"
-	"fmt"
 	"net/http"
 	"net/http/httputil"
 	"regexp"
@@ -46,8 +45,8 @@ func TestLoginByHostNameOrPassword(t *testing.T) {
 	} {
 		logger := watermill.NewCaptureLogger()
 		c.settings.Listen = "127.0.0.1:0"
-		require.NoError(t, web.Serve(t.Context(), db, c.settings, console.Config{Logger: logger}, "ann", func(context.Context) error {
-			address := fmt.Sprint(logger.Captured()[watermill.InfoLogLevel][0].Fields["url"])
+		require.NoError(t, web.Serve(t.Context(), db, c.settings, console.Config{Logger: logger}, "ann", func(_ context.Context, address string) error {
+			require.Equal(t, address, logger.Captured()[watermill.InfoLogLevel][0].Fields["url"])
 			for path, want := range map[string]int{"audit": c.read, "outbox-pause": c.change} {
 				request, err := http.NewRequest(http.MethodGet, address+path, nil)
 				require.NoError(t, err)
@@ -73,8 +72,8 @@ type client struct {
 func serve(t *testing.T, db *sql.DB, settings config.Console, use func(client)) {
 	logger := watermill.NewCaptureLogger()
 	settings.Listen = "127.0.0.1:0"
-	require.NoError(t, web.Serve(t.Context(), db, settings, console.Config{Logger: logger}, "local", func(context.Context) error {
-		use(client{t, fmt.Sprint(logger.Captured()[watermill.InfoLogLevel][0].Fields["url"]), logger})
+	require.NoError(t, web.Serve(t.Context(), db, settings, console.Config{Logger: logger}, "local", func(_ context.Context, address string) error {
+		use(client{t, address, logger})
 		return nil
 	}))
 }
