@@ -45,5 +45,20 @@ func (r *Routes) wants(msg *message.Message) bool {
 	return found != nil || err != nil || r.types.IsUntyped(msg)
 }
 
+// refuseSkipIfWanted repeats the check of Skips inside the skip's transaction, after the consumer's middleware has run.
+func (r *Routes) refuseSkipIfWanted(msg *message.Message) error {
+	if r.types != nil && r.wants(msg) {
+		return errWanted
+	}
+	return nil
+}
+
+// endAsWanted ends an attempt that errWanted has rolled back.
+func (d *Delivery) endAsWanted() Result {
+	d.NoteNack()
+	d.wanted = true
+	return Result{Ending: Wanted}
+}
+
 // IsWanted reports whether middleware has given the event one of the consumer's types. Nothing is recorded, and the router must get it.
 func (d *Delivery) IsWanted() bool { return d.wanted }

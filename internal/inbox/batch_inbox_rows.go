@@ -32,6 +32,7 @@ const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consume
 // inboxRows are the rows that a shared transaction writes for its members. Call prepareOpening before take, which sets the other fields.
 type inboxRows struct {
 	*effectTx
+	opening    *postgres.Opening // may be nil
 	insert     *insertion
 	xid        string        // the transaction's id when it wrote the rows
 	startLimit time.Duration // for how long the transaction may start effects while it locks them; at most batchTime

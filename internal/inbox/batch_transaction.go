@@ -116,7 +116,7 @@ func (t *sharedTx) runSteps(members []*member) error {
 	// Leave out the check for a pause or a stop here, because apply makes it for each member.
 	terms := admission.Terms{BeginTimeout: members[0].event.Terms.BeginTimeout}
 	t.rows.prepareOpening(members)
-	if err := t.begin(&members[0].event, terms); err != nil {
+	if err := t.begin(&members[0].event, terms, t.rows.opening); err != nil {
 		return err
 	}
 	taken, err := t.take(members)

@@ -30,8 +30,6 @@ type effectTx struct {
 	// lifetime calls cancel when the transaction has taken too long. At first it limits the time to begin and to take the events, if
 	// the consumer has asked for that (admission.Terms.BeginTimeout). From the first effect on, extend renews it.
 	lifetime *time.Timer
-	// opening is the first statement, which a pgx pool sends together with BEGIN. It may be nil.
-	opening *postgres.Opening
 
 	// begin sets these fields.
 	slot    slot
@@ -45,7 +43,9 @@ type effectTx struct {
 
 // begin waits for a slot and a connection, and begins the transaction. first is its first or only event, and terms are the
 // conditions under which the consumer has admitted that event. Call end afterwards, also after an error.
-func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
+//
+// opening is the first statement, or nil. A pgx pool sends it together with BEGIN, and leaves the result in it.
+func (t *effectTx) begin(first *Event, terms admission.Terms, opening *postgres.Opening) (err error) {
 	if !terms.NoHandler { // a transaction in which only Millrace's own statements run needs no slot
 		// A parked event is claimed for a limited time. Renew that claim during the wait, or another process would deliver the event too.
 		stopRenewing := t.store.keepClaim(t.ctx, first, t.limits.HandlerTimeout)
@@ -63,8 +63,8 @@ func (t *effectTx) begin(first *Event, terms admission.Terms) (err error) {
 		t.cancelAfter(terms.BeginTimeout)
 	}
 	ctx := t.ctx
-	if t.opening != nil {
-		ctx = t.opening // an Opening is a context, because database/sql passes nothing else to the pool
+	if opening != nil {
+		ctx = opening // an Opening is a context, because database/sql passes nothing else to the pool
 	}
 	return t.connect(ctx)
 }

@@ -70,11 +70,11 @@ func (s *Store) attempt(ctx context.Context, e Event, limits Limits, effect func
 	if e.Replayed {
 		t.stored.worker = markOf(ctx, e) // the Subscriber's worker that has delivered the event, and may get the key's next one
 	}
-	t.prepareOpening(budget)
-	if err := t.begin(&e, e.Terms); err != nil {
+	opening := t.prepareOpening(budget)
+	if err := t.begin(&e, e.Terms, opening); err != nil {
 		return 0, err
 	}
-	taken, err := t.take(budget)
+	taken, err := t.take(opening, budget)
 	if err != nil && e.idRefused(err) {
 		return 0, event.Permanent(fmt.Errorf("inbox: the database's encoding cannot store the event_id: %w", err))
 	}

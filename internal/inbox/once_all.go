@@ -54,7 +54,8 @@ func (s *Store) OnceAll(ctx context.Context, events []Event, limits Limits, effe
 	detach := context.AfterFunc(ctx, t.cancel)
 	defer detach()
 	t.rows.prepareOpening(members)
-	if err := t.begin(&events[0], admission.Terms{}); err != nil { // no terms: begin checks for no pause, and has no time limit
+	// Without terms, begin checks for no pause, and has no time limit.
+	if err := t.begin(&events[0], admission.Terms{}, t.rows.opening); err != nil {
 		return nil, err
 	}
 	taken, err := t.take(members)

@@ -82,10 +82,10 @@ func (r *storedRow) prepare(t *effectTx, e *Event, o *postgres.Opening, budget t
 // take runs take.sql, or reads its result if it was already sent with BEGIN. It returns false if the row has changed
 // meanwhile, for example because another process has claimed the event. deadHash is nil for a parked event, and the
 // hash of the delivered payload for a dead letter.
-func (r *storedRow) take(t *effectTx, e *Event, budget time.Duration, deadHash []byte) (taken bool, err error) {
-	sentWithBegin := e.Replayed && t.opening != nil && t.opening.Sent
+func (r *storedRow) take(t *effectTx, e *Event, opening *postgres.Opening, budget time.Duration, deadHash []byte) (taken bool, err error) {
+	sentWithBegin := opening != nil && opening.Sent
 	if sentWithBegin {
-		taken, err = t.opening.Rows == 1, t.opening.Failure
+		taken, err = opening.Rows == 1, opening.Failure
 	} else {
 		o := new(postgres.Opening) // here it only holds the statement, its parameters and the places for its result
 		r.prepare(t, e, o, budget, deadHash)

@@ -31,42 +31,42 @@ type soleTx struct {
 	began time.Time // when the attempt began, before the wait for a connection
 }
 
-// prepareOpening sets up the statement that takes the event, so that a pgx pool can send it together with BEGIN in one round trip.
+// prepareOpening returns the statement that takes the event, so that a pgx pool can send it together with BEGIN in one round trip.
 //
-// It does nothing with NoPrepare. It also does nothing for a new event that probably has no route, because soleTx.insert uses
+// It returns nil with NoPrepare. It also returns nil for a new event that probably has no route, because soleTx.insert uses
 // another statement for that event.
-func (t *soleTx) prepareOpening(budget time.Duration) {
+func (t *soleTx) prepareOpening(budget time.Duration) *postgres.Opening {
 	insertsSkip := t.event.PresumedSkip != nil && !t.event.Replayed
 	if t.store.noPrepare || insertsSkip {
-		return
+		return nil
 	}
 	o := &postgres.Opening{Context: t.ctx, Setup: []string{t.store.isolation.begin()}}
-	t.opening = o
 	if !t.event.Replayed {
 		o.Statement, o.Args = t.store.SQL(markSQL), t.insertArgs(budget)
-		return
+		return o
 	}
 	// Set the timeouts beforehand: take.sql could wait for a lock before it has set them itself.
 	o.Setup = append(o.Setup,
 		"set local "+postgres.IdleSetting+" = '"+postgres.Milliseconds(t.limits.IdleTimeout)+"'",
 		"set local lock_timeout = '"+postgres.Milliseconds(t.limits.LockTimeout)+"'")
 	t.stored.prepare(&t.effectTx, t.event, o, budget, nil) // nil: only a dead letter needs the hash of its payload
+	return o
 }
 
 // take writes the event's inbox row, and returns false if the effect must not run. For a new event, it inserts the row. For a
 // parked event, or a dead letter that was put back on its topic, it changes the existing row to done.
-func (t *soleTx) take(budget time.Duration) (taken bool, err error) {
+func (t *soleTx) take(opening *postgres.Opening, budget time.Duration) (taken bool, err error) {
 	e := t.event
 	if e.Replayed {
-		return t.stored.take(&t.effectTx, e, budget, nil) // nil: only a dead letter needs the hash of its payload
+		return t.stored.take(&t.effectTx, e, opening, budget, nil) // nil: only a dead letter needs the hash of its payload
 	}
-	taken, err = t.insert(budget)
+	taken, err = t.insert(opening, budget)
 	if taken || err != nil || !e.Returned.Own {
 		return taken, err
 	}
 	// The message is this consumer's own dead letter, put back on its topic. So the row that prevented the insert may still be dead.
 	hash := sha256.Sum256(e.Payload)
-	return t.stored.take(&t.effectTx, e, budget, hash[:])
+	return t.stored.take(&t.effectTx, e, nil, budget, hash[:]) // nil: the opening was the INSERT
 }
 
 // insertArgs returns the parameters of mark.sql, the statement that inserts the row of a new event.
@@ -81,9 +81,9 @@ func (t *soleTx) insertArgs(budget time.Duration) []any {
 
 // insert inserts the event's inbox row, or reads the result if the INSERT was already sent with BEGIN. It returns false if the event
 // has a row already or its key is blocked.
-func (t *soleTx) insert(budget time.Duration) (inserted bool, err error) {
+func (t *soleTx) insert(o *postgres.Opening, budget time.Duration) (inserted bool, err error) {
 	var n int64
-	s, o := t.store, t.opening
+	s := t.store
 	switch {
 	case t.event.PresumedSkip != nil: // only the statement for batches can insert a row as a skip
 		insert := newInsertion([]*Event{t.event}, t.limits, t.limits.effectLockMS(budget))
@@ -128,22 +128,27 @@ type leftByEffect struct {
 
 // call runs the effect. If the effect panics, call rolls back and checks whether the effect had ended the transaction. The panic then
 // continues.
-func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx context.Context, tx *sql.Tx) error) (left leftByEffect, err error) {
-	result := failure.ErrUnwound // stays if the effect panics or calls runtime.Goexit
+func (t *soleTx) call(ctx context.Context, run *effectRun, effect func(ctx context.Context, tx *sql.Tx) error) (leftByEffect, error) {
 	returned := false
 	defer func() {
-		left.queuedRows, err = t.afterEffect(run, result)
-		left.closedConnection = err == nil && t.session.Closed()
-		t.pgxConn.Release() // the effect may not reach the pgx connection any more
-		if !returned {
+		if !returned { // the effect has panicked or called runtime.Goexit
+			_, unwound := t.endEffect(run, failure.ErrUnwound)
 			const rollsBack = true
 			stop := t.hurryAfter(ctx, rollsBack)
 			defer stop()
-			err = t.failed(run, err)
+			_ = t.failed(run, unwound) // the panic takes the place of this error
 		}
 	}()
-	result = effect(&run.watch, t.tx)
+	result := effect(&run.watch, t.tx)
 	returned = true
+	return t.endEffect(run, result)
+}
+
+// endEffect ends the effect's access to the transaction. result is what the effect has returned.
+func (t *soleTx) endEffect(run *effectRun, result error) (left leftByEffect, err error) {
+	left.queuedRows, err = t.afterEffect(run, result)
+	left.closedConnection = err == nil && t.session.Closed()
+	t.pgxConn.Release() // the effect may not reach the pgx connection any more
 	return left, err
 }
 

@@ -24,14 +24,10 @@ func (g *Gatherer[Row]) Take(last *Member[Row]) (load *Load[Row], earlier *Membe
 	defer g.mu.Unlock()
 	g.noteOverlap(last)
 	open := g.open
-	var members []*Member[Row]
-	for earlier = last; open != nil && earlier != nil && earlier.group == open && earlier.fate == waiting; earlier = earlier.before {
-		members = append(members, earlier)
-	}
+	members, earlier := open.waitingUpTo(last)
 	if len(members) == 0 {
 		return nil, last
 	}
-	slices.Reverse(members)
 	load = &Load[Row]{gatherer: g, group: group[Row]{members: members, byID: map[string]*Member[Row]{}}}
 	for _, m := range members {
 		m.fate, m.inLoad = taken, true
@@ -40,10 +36,28 @@ func (g *Gatherer[Row]) Take(last *Member[Row]) (load *Load[Row], earlier *Membe
 	}
 	open.members = slices.DeleteFunc(open.members, func(m *Member[Row]) bool { return m.inLoad })
 	if len(open.members) == 0 {
-		open.isLed, g.open = true, nil
-		open.timer.Stop()
+		g.discardOpenGroup()
 	}
 	return load, earlier
+}
+
+// waitingUpTo returns last and the members of its key that wait directly before it in p, the oldest first. earlier is the member before
+// those, or nil. p may be nil. The caller holds the mutex.
+func (p *group[Row]) waitingUpTo(last *Member[Row]) (members []*Member[Row], earlier *Member[Row]) {
+	m := last
+	for p != nil && m != nil && m.group == p && m.fate == waiting {
+		members = append(members, m)
+		m = m.before
+	}
+	slices.Reverse(members)
+	return members, m
+}
+
+// discardOpenGroup drops the open group, which is empty. The caller holds the mutex.
+func (g *Gatherer[Row]) discardOpenGroup() {
+	g.open.isLed = true // a former member that has already heard the timer must not become its leader
+	g.open.timer.Stop()
+	g.open = nil
 }
 
 // End lets the members continue. written has the ids of the rows that have committed, and all other members are left out.

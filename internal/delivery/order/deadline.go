@@ -59,7 +59,7 @@ func (d *Deadlines) Missed(msg *message.Message) bool {
 	defer d.mu.Unlock()
 	own := false
 	for _, asker := range d.askers {
-		inHandler, _ := splitAtHandler(inside(asker.Frames()))
+		inHandler, _ := splitAtHandler(framesInsideDedup(asker.Frames()))
 		if slices.ContainsFunc(inHandler, isTimeout) { // the handler was wrapped before it was added
 			return true
 		}

@@ -93,13 +93,15 @@ func (w *callWatch) outside(h message.HandlerFunc) message.HandlerFunc {
 // judge returns the error for a transaction that would commit after a repeated or failed run, or else logs it.
 func (w *callWatch) judge(msg *message.Message, seen calls) error {
 	kinds := w.kinds | seen.kinds
-	_, poisoned := msg.Metadata[reasonKey] // the Watch rolls that back, and the event must not come again
+	_, hasPoisonReason := msg.Metadata[reasonKey]
+	takenByPoisonQueue := hasPoisonReason && kinds&PoisonQueue != 0 // Watch.Call rolls that back, and the event must not come again
+	hidesFailure := seen.succeeded < seen.begun
 	switch {
 	case kinds&Duplicator != 0 && seen.succeeded > 1:
-		return untilMoved(Duplicator)
+		return parkingError(Duplicator)
 	case kinds&Retry != 0 && seen.begun > 1 && seen.succeeded > 0:
-		return again(Retry)
-	case kinds&IgnoreErrors != 0 && seen.succeeded < seen.begun && !(poisoned && kinds&PoisonQueue != 0):
+		return redeliveryError(Retry)
+	case kinds&IgnoreErrors != 0 && hidesFailure && !takenByPoisonQueue:
 		return errors.Join(fmt.Errorf("middleware: %w", IgnoreErrors.Misplaced()), guard.Safe(seen.failure))
 	case seen.begun > 1:
 		w.repeated.Do(func() { w.report(msg, errRepeated) })
@@ -119,7 +121,7 @@ func (w *callWatch) inside(h message.HandlerFunc) message.HandlerFunc {
 			ended.succeeded = 1
 		}
 		if err != nil || isRepeat {
-			ended.kinds = ofFrames(inside(callers.Frames()))
+			ended.kinds = ofFrames(framesInsideDedup(callers.Frames()))
 		}
 		w.count(tx, ended)
 		return produced, err

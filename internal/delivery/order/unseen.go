@@ -64,11 +64,11 @@ func isBackoffOfRetry(frames []runtime.Frame) bool {
 func (p *probe) refusal(returned bool) error {
 	for _, kind := range []Kind{IgnoreErrors, Duplicator, Retry} {
 		if p.unseen&kind != 0 && (p.hadTx || returned && kind != Retry) {
-			return untilMoved(kind)
+			return parkingError(kind)
 		}
 	}
 	return nil
 }
 
-// untilMoved returns an error that parks the event with its key at once. The event is healthy, so it must not become a dead letter.
-func untilMoved(k Kind) error { return failure.Lasting(fmt.Errorf("middleware: %w", k.Misplaced())) }
+// parkingError returns an error that parks the event with its key at once. The event is healthy, so it must not become a dead letter.
+func parkingError(k Kind) error { return failure.Lasting(fmt.Errorf("middleware: %w", k.Misplaced())) }

@@ -97,7 +97,7 @@ func (w *Watch) Call(msg *message.Message, e inbox.Event) (produced []*message.M
 	}
 	if _, poisoned := msg.Metadata[reasonKey]; poisoned && err == nil {
 		w.found.Store(true) // the next delivery shows what happens
-		return nil, again(PoisonQueue)
+		return nil, redeliveryError(PoisonQueue)
 	}
 	return produced, err
 }
@@ -149,8 +149,8 @@ func (w *Watch) remember(e inbox.Event) bool {
 	return repeated
 }
 
-// again returns an error that causes another delivery and counts no attempt.
-func again(k Kind) error {
+// redeliveryError returns an error that causes another delivery and counts no attempt.
+func redeliveryError(k Kind) error {
 	return fmt.Errorf("middleware: %w: %w", inbox.ErrInfrastructure, k.Misplaced())
 }
 
@@ -181,7 +181,7 @@ func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	case p.poisoned:
 		return ErrPoisoned
 	case p.rewrote, p.retried && p.kinds&Deduplicator != 0:
-		return again(Retry)
+		return redeliveryError(Retry)
 	case repeated && !p.passedDeduplicator:
 		return fmt.Errorf("middleware: %w", Deduplicator.Misplaced())
 	}
@@ -196,7 +196,7 @@ func (p *probe) Done() <-chan struct{} {
 	if p.sleeps = p.sleeps && ofFrame(callers.Nearest()) != Retry; p.sleeps {
 		return p.Context.Done()
 	}
-	frames := inside(callers.Frames())
+	frames := framesInsideDedup(callers.Frames())
 	switch {
 	case isBackoffOfRetry(frames):
 		p.retried, p.rewrote = true, p.hadTx
@@ -216,7 +216,7 @@ func (p *probe) Value(key any) any {
 	if p.sleeps = p.sleeps && !isTx; p.sleeps {
 		return value
 	}
-	frames := inside(callers.Frames())
+	frames := framesInsideDedup(callers.Frames())
 	p.note(frames, isTx)
 	switch {
 	case isPauseOfOwnRetry(frames):
@@ -242,8 +242,8 @@ func (p *probe) note(frames []runtime.Frame, asksForTx bool) {
 	p.passedDeduplicator = p.passedDeduplicator || kinds&Deduplicator != 0 && !runs(frames, "(*Deduplicator).IsDuplicate")
 }
 
-// inside cuts off the frames of Dedup and of all that surrounds it.
-func inside(frames []runtime.Frame) []runtime.Frame {
+// framesInsideDedup cuts off the frames of Dedup and of all that surrounds it.
+func framesInsideDedup(frames []runtime.Frame) []runtime.Frame {
 	for i, frame := range frames {
 		if strings.HasSuffix(frame.Function, "/order.(*Watch).watched") || strings.Contains(frame.Function, effectFunction) {
 			return frames[:i]
