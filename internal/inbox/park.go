@@ -90,8 +90,12 @@ func (p Policy) String() string {
 func (s *Store) ParkBehind(ctx context.Context, e Event) (Outcome, error) {
 	return s.Settle(ctx, e, "park behind", func(tx *sql.Tx, e Event) (Outcome, error) {
 		if e.isCorrection() {
-			if outcome, err := s.takeOriginalsPlace(ctx, tx, e); outcome != 0 || err != nil {
-				return outcome, err
+			original, err := s.lockOriginal(ctx, tx, e)
+			if err != nil {
+				return 0, err
+			}
+			if original != nil {
+				return s.takeOriginalsPlace(ctx, tx, e, original)
 			}
 		}
 		columns, err := e.columns()

@@ -32,47 +32,63 @@ const supersedeSQL = `update {{schema}}.inbox set state = 'superseded', due_at =
 // A call, or a handler without a transaction, locks no row. It may still succeed, and the correction would then be a second effect.
 var errOriginalRuns = errors.New("a handler has the original of this correction, so the correction is delivered again")
 
-// takeOriginalsPlace is the work of ParkBehind for a correction. It returns 0 if none of its originals is parked or blocked.
-func (s *Store) takeOriginalsPlace(ctx context.Context, tx *sql.Tx, e Event) (Outcome, error) {
+// waitingOriginal is the parked or blocked row whose place a correction takes.
+type waitingOriginal struct {
+	rowID    string
+	orderKey recordKey // the events among which it waits
+	keyBytes []byte    // the key of its record; nil if that has none
+	version  string    // its aggregate version, or ""
+	running  bool      // a process has claimed it
+}
+
+// lockOriginal finds and locks the first original of the correction e that is parked or blocked. It returns nil if there is none.
+func (s *Store) lockOriginal(ctx context.Context, tx *sql.Tx, e Event) (*waitingOriginal, error) {
 	c, _ := header.CorrectionOf(e.Headers)
-	var ids pq.StringArray
-	var hashes pq.ByteaArray
+	var rowIDs pq.StringArray
+	var payloadHashes pq.ByteaArray
 	for _, o := range c.Originals {
-		ids, hashes = append(ids, o.Row, o.EventID), append(hashes, o.PayloadHash, o.PayloadHash)
+		for _, possibleRowID := range []string{o.Row, o.EventID} {
+			rowIDs, payloadHashes = append(rowIDs, possibleRowID), append(payloadHashes, o.PayloadHash)
+		}
 	}
-	var (
-		id, version      string
-		keyless, running bool
-		key              = recordKey{consumer: e.Consumer, topic: e.Delivery.Topic}
-		originalsKey     []byte
-		limit            = postgres.Milliseconds(postgres.SettleTimeout) // both for idle time and for locks
-	)
-	err := tx.QueryRowContext(ctx, s.SQL(originalWaitingSQL), limit, limit, key.consumer, key.topic, ids, hashes).
-		Scan(&id, &key.hash, &originalsKey, &keyless, &version, &running)
+	found := waitingOriginal{orderKey: recordKey{consumer: e.Consumer, topic: e.Delivery.Topic}}
+	var keyless bool
+	limit := postgres.Milliseconds(postgres.SettleTimeout) // both for idle time and for locks
+	err := tx.QueryRowContext(ctx, s.SQL(originalWaitingSQL), limit, limit, e.Consumer, e.Delivery.Topic, rowIDs, payloadHashes).
+		Scan(&found.rowID, &found.orderKey.hash, &found.keyBytes, &keyless, &found.version, &found.running)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
-		return 0, nil
+		return nil, nil
 	case err != nil:
-		return 0, infrastructure("find the original", err)
-	case running:
-		return 0, infrastructure("replace the original", errOriginalRuns)
+		return nil, infrastructure("find the original", err)
 	}
-	e.Delivery.Key = Present(originalsKey, keyless) // the correction's record lacks a key that is not text
-	if e.Headers, err = header.InPlaceOf(e.Headers, version); err != nil {
+	found.keyBytes = Present(found.keyBytes, keyless)
+	return &found, nil
+}
+
+// takeOriginalsPlace is the work of ParkBehind for a correction whose original waits. The outcome is Blocked, even if the correction is
+// due at once, or Duplicate if it has a row already.
+func (s *Store) takeOriginalsPlace(ctx context.Context, tx *sql.Tx, e Event, original *waitingOriginal) (_ Outcome, err error) {
+	const step = "replace the original"
+	if original.running {
+		return 0, infrastructure(step, errOriginalRuns)
+	}
+	e.Delivery.Key = original.keyBytes // the correction's record lacks a key that is not text
+	if e.Headers, err = header.InPlaceOf(e.Headers, original.version); err != nil {
 		return 0, err
 	}
-	stored, err := s.StoreInPlaceOf(ctx, tx, e, id, key.hash)
-	if err == nil && !stored {
-		return s.alreadyThere(ctx, tx, e, key)
-	}
-	if err == nil {
-		_, err = tx.ExecContext(ctx, s.SQL(supersedeSQL), e.Consumer, id)
-	}
-	if err == nil {
-		err = s.release(ctx, tx, key)
-	}
+	stored, err := s.StoreInPlaceOf(ctx, tx, e, original.rowID, original.orderKey.hash)
 	if err != nil {
-		return 0, infrastructure("replace the original", err)
+		return 0, infrastructure(step, err)
+	}
+	if !stored {
+		return s.alreadyThere(ctx, tx, e, original.orderKey)
+	}
+	if _, err := tx.ExecContext(ctx, s.SQL(supersedeSQL), e.Consumer, original.rowID); err != nil {
+		return 0, infrastructure(step, err)
+	}
+	if err := s.release(ctx, tx, original.orderKey); err != nil {
+		return 0, infrastructure(step, err)
 	}
 	return Blocked, nil
 }

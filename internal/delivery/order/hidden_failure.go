@@ -93,8 +93,7 @@ func (w *callWatch) outside(h message.HandlerFunc) message.HandlerFunc {
 // judge returns the error for a transaction that would commit after a repeated or failed run, or else logs it.
 func (w *callWatch) judge(msg *message.Message, seen calls) error {
 	kinds := w.kinds | seen.kinds
-	_, hasPoisonReason := msg.Metadata[reasonKey]
-	takenByPoisonQueue := hasPoisonReason && kinds&PoisonQueue != 0 // Watch.Call rolls that back, and the event must not come again
+	takenByPoisonQueue := hasPoisonReason(msg) && kinds&PoisonQueue != 0 // Watch.Call rolls that back, and the event must not come again
 	hidesFailure := seen.succeeded < seen.begun
 	switch {
 	case kinds&Duplicator != 0 && seen.succeeded > 1:

@@ -86,20 +86,27 @@ func (w *Watch) Call(msg *message.Message, e inbox.Event) (produced []*message.M
 	if refusal := w.refusal.Load(); refusal != nil {
 		return nil, *refusal
 	}
-	_, requeued := msg.Metadata[reasonKey]
-	switch ended := w.ended.Load(); {
-	case requeued || w.found.Load() || !ended && w.calls.Load() < idleCalls:
+	ended := w.ended.Load()
+	isEarlyCall := !ended && w.calls.Load() < idleCalls
+	// On a message that arrives with a poison reason, only a probe that is awake can see a PoisonQueue act.
+	if hasPoisonReason(msg) || w.found.Load() || isEarlyCall {
 		return w.watched(msg, e, &probe{})
-	case !ended:
-		produced, err = w.watched(msg, e, &probe{sleeps: true})
-	default:
-		produced, err = w.inner(msg)
 	}
-	if _, poisoned := msg.Metadata[reasonKey]; poisoned && err == nil {
+	if ended {
+		produced, err = w.inner(msg)
+	} else {
+		produced, err = w.watched(msg, e, &probe{sleeps: true})
+	}
+	if poisonedInThisCall := hasPoisonReason(msg); poisonedInThisCall && err == nil {
 		w.found.Store(true) // the next delivery shows what happens
 		return nil, redeliveryError(PoisonQueue)
 	}
 	return produced, err
+}
+
+func hasPoisonReason(msg *message.Message) bool {
+	_, has := msg.Metadata[reasonKey]
+	return has
 }
 
 // Applied tells the watch that the event's transaction has committed.
@@ -118,24 +125,39 @@ func (w *Watch) watched(msg *message.Message, e inbox.Event, p *probe) (produced
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		w.Report(p.kinds, e.Consumer)
-		switch {
-		case p.kinds&^(Throttle|hiding) != 0: // the probe never sees these change a result
-			w.found.Store(true)
-		case p.hadTx && err == nil && p.unseen == 0:
-			w.ended.Store(true)
-		case w.calls.Load() < idleCalls:
-			w.calls.Add(1)
-		}
-		repeated := p.kinds&Deduplicator != 0 && w.remember(e)
-		if err == nil {
-			err = p.verdict(e, repeated && len(produced) == 0)
-		}
-		if refusal := p.refusal(len(produced) > 0); refusal != nil && !handlerrun.From(p.Context).IsCall() {
-			w.refusal.Store(&refusal)
-			err = cmp.Or(err, refusal)
-		}
+		w.planNextCalls(p, err)
+		err = w.judge(p, e, len(produced) > 0, err)
 	}()
 	return w.inner(msg)
+}
+
+// planNextCalls decides from one watched call and its error how Call watches the next ones. The caller holds p.mu.
+func (w *Watch) planNextCalls(p *probe, err error) {
+	const neverSeenActing = Throttle | hiding // the probe never sees these change a result
+	mustWatchEachCall := p.kinds&^neverSeenActing != 0
+	isProvenSafe := p.hadTx && err == nil && p.unseen == 0
+	switch {
+	case mustWatchEachCall:
+		w.found.Store(true)
+	case isProvenSafe:
+		w.ended.Store(true)
+	case w.calls.Load() < idleCalls:
+		w.calls.Add(1)
+	}
+}
+
+// judge returns the error of a watched call: err, or else why its success must not commit. A refusal also holds for all further calls.
+// The caller holds p.mu.
+func (w *Watch) judge(p *probe, e inbox.Event, hasProduced bool, err error) error {
+	repeated := p.kinds&Deduplicator != 0 && w.remember(e)
+	if err == nil {
+		err = p.verdict(e, repeated && !hasProduced)
+	}
+	if refusal := p.refusal(hasProduced); refusal != nil && !handlerrun.From(p.Context).IsCall() {
+		w.refusal.Store(&refusal)
+		return cmp.Or(err, refusal)
+	}
+	return err
 }
 
 // remember reports whether the event may have passed the Deduplicator before.
@@ -143,7 +165,10 @@ func (w *Watch) remember(e inbox.Event) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	repeated := w.unapplied[e.ID] || w.overflow || e.Replayed
-	if w.overflow = w.overflow || len(w.unapplied) == maxUnapplied; !w.overflow {
+	if len(w.unapplied) == maxUnapplied {
+		w.overflow = true
+	}
+	if !w.overflow {
 		w.unapplied[strings.Clone(e.ID)] = true // the id may share its memory with all headers of the message
 	}
 	return repeated
@@ -193,9 +218,10 @@ func (p *probe) Done() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// A Retry whose call the probe had slept through would look like one behind a Timeout.
-	if p.sleeps = p.sleeps && ofFrame(callers.Nearest()) != Retry; p.sleeps {
+	if p.sleeps && ofFrame(callers.Nearest()) != Retry {
 		return p.Context.Done()
 	}
+	p.sleeps = false
 	frames := framesInsideDedup(callers.Frames())
 	switch {
 	case isBackoffOfRetry(frames):
@@ -213,9 +239,10 @@ func (p *probe) Value(key any) any {
 	_, isTx := value.(txcontext.Tx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.sleeps = p.sleeps && !isTx; p.sleeps {
+	if p.sleeps && !isTx {
 		return value
 	}
+	p.sleeps = false
 	frames := framesInsideDedup(callers.Frames())
 	p.note(frames, isTx)
 	switch {
