@@ -19,7 +19,7 @@
 //
 //	go run . queues --backlog-only --contenders watermill-kafka,own-router-batch,consume-batch
 //
-// With the argument "ordered", it compares both stages of a move with a Watermill service whose handler writes through its own
+// With the argument "ordered", it compares both modes of a consumer with a Watermill service whose handler writes through its own
 // pool. The backlog has one key, and the handler acts on every event, or on one in ten.
 //
 //	go run . ordered --events 300 --rtt 1ms --commit 3ms

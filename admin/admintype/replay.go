@@ -82,7 +82,7 @@ type ReplayJob struct {
 type ReplayEvent struct {
 	inbox.Ref
 	N      int64  `json:"n"`      // its place in the order of the replay, from 1
-	Result string `json:"result"` // waiting, released, done, failed (it died again) or skipped
+	Result string `json:"result"` // waiting, released, done, failed (a dead letter again) or skipped
 	// Detail is the error class of a failed event. For a skipped event it is the reason, as in ReplayPart.Refusal.
 	Detail string     `json:"detail"`
 	At     *time.Time `json:"at"`

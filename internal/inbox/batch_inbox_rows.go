@@ -29,10 +29,10 @@ var (
 // sliceTakenSQL says whether an event's transaction has committed under a claim, with an effect or as a skip.
 const sliceTakenSQL = `select exists (select from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text and state = 'done' and claim = $3::bigint)`
 
-// inboxRows are the rows that a shared transaction writes for its members. Call prepareOpening before take, which sets the other fields.
+// inboxRows are the rows that a shared transaction writes for its members. Call prepareOpening first, and then take.
 type inboxRows struct {
 	*effectTx
-	opening    *postgres.Opening // may be nil
+	opening    *postgres.Opening // set by prepareOpening: the insert, which a pgx pool sends with BEGIN; may be nil
 	insert     *insertion
 	xid        string        // the transaction's id when it wrote the rows
 	startLimit time.Duration // for how long the transaction may start effects while it locks them; at most batchTime

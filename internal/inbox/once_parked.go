@@ -81,7 +81,7 @@ func (r *storedRow) prepare(t *effectTx, e *Event, o *postgres.Opening, budget t
 
 // take runs take.sql, or reads its result if it was already sent with BEGIN. It returns false if the row has changed
 // meanwhile, for example because another process has claimed the event. deadHash is nil for a parked event, and the
-// hash of the delivered payload for a dead letter.
+// hash of the delivered payload for a dead letter. opening must be nil unless prepare has filled it.
 func (r *storedRow) take(t *effectTx, e *Event, opening *postgres.Opening, budget time.Duration, deadHash []byte) (taken bool, err error) {
 	sentWithBegin := opening != nil && opening.Sent
 	if sentWithBegin {

@@ -90,7 +90,7 @@ type replayRun struct {
 type replayItem struct {
 	n int64
 	inbox.Ref
-	deaths int // how often the event had died when it was selected; another number shows that somebody else has replayed it since
+	deaths int // how often the event had been given up at its selection; another number shows that somebody else has replayed it since
 }
 
 // run drives the replay and returns its next state. For the state "stopped" it also returns the reason.
@@ -294,7 +294,7 @@ func (r *replayRun) release(ctx context.Context, item replayItem) (bool, error) 
 			return errNotSelected
 		}
 		n, err := postgres.Affected(tx.ExecContext(ctx, r.store.SQL(replayReleasedSQL), r.id, item.n, item.Consumer, item.EventID, item.deaths, r.lease.Until))
-		// No row means that the event has died again since its selection, or that the lease is lost. The error undoes the release.
+		// No row means that the event was given up again since its selection, or that the lease is lost. The error undoes the release.
 		if err == nil && n == 0 {
 			err = errNotSelected
 		}

@@ -55,7 +55,7 @@ func (p *group[Row]) waitingUpTo(last *Member[Row]) (members []*Member[Row], ear
 
 // discardOpenGroup drops the open group, which is empty. The caller holds the mutex.
 func (g *Gatherer[Row]) discardOpenGroup() {
-	g.open.isLed = true // a former member that has already heard the timer must not become its leader
+	g.open.isLed = true // the timer may have fired already, and no former member may then become the leader
 	g.open.timer.Stop()
 	g.open = nil
 }
