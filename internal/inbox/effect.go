@@ -2,6 +2,9 @@ package inbox
 
 // This file has what every transaction with effects does, for one event (soleTx) or for several (sharedTx). The steps are: begin,
 // then newRun and afterEffect around each effect, then end.
+//
+// After a successful effect, the inbox asks the driver whether the transaction is still open. Asking the server would cost a round
+// trip.
 
 import (
 	"cmp"

@@ -7,6 +7,12 @@ package inbox
 // Normally the transaction that finishes the parked event also releases the key. If that was missed, for example because a person
 // has deleted the parked row, the key is stranded: it is blocked, but nothing would ever release it. A Subscriber's sweep finds
 // such keys.
+//
+// One transaction may store a follower while another finishes the parked event. If the second missed that follower, the follower would
+// be delayed. So both transactions lock the key's row in inbox_key:
+//   - The statement that stores a follower locks the row FOR SHARE.
+//   - If the transaction that finishes the parked event has seen no follower, it locks the row FOR UPDATE and looks again. It then
+//     makes the follower due, or deletes the row.
 
 import (
 	"context"

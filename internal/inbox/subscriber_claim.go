@@ -2,12 +2,19 @@ package inbox
 
 // This file claims due events.
 //
+// To claim a parked or replayed event, one statement raises the row's counter claim, and moves due_at into the future. If the event is
+// unfinished at due_at, another process can claim it. But the first process might still be running. So a process stores its result only
+// if the row's claim and state are unchanged.
+//
 // A claim reads the index inbox_due_idx in the order of due_at. Each finished event leaves dead entries at the start of that index,
 // and vacuum cannot remove them while an old snapshot exists. To skip them, a claim begins at the subscription's floor: the due_at
 // before which the subscription knows of no event. Each claim raises the floor.
 //
 // A transaction can still commit an event that is due before the floor. So the floor is lowered again when one of the
 // subscription's own key runs or slices ends, and when a poll finds an earlier event.
+//
+// A claim leaves out the rows whose type or format only another live process knows (sql/routed_here.sql). A follower that is claimed
+// with its predecessor is not checked: its own transaction leaves it to that process.
 
 import (
 	"context"

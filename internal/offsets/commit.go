@@ -3,6 +3,9 @@
 // A consumer stores its offset before it commits, and signs the commit with the database's id and that stored offset. So a
 // database that holds less than the signature says has lost commits.
 //
+// A failover can also lose effects while the consumer keeps running. The consumer must then read those records again. So before it
+// stores an offset, it checks that the database has not restarted or been replaced since it read the records (package tables).
+//
 // A purge mark says how far a consumer's inbox rows were deleted. An event below it could take effect again.
 //
 // An offset means something only under one id of its topic. A mirror has the same records under another id, often at other offsets.

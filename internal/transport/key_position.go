@@ -10,6 +10,10 @@ import (
 
 // KeyPosition is a message's position in the order of its key. With it, a subscriber offers to deliver the key's next message before
 // this one is answered. It is the message's context.
+//
+// A message that only waits for its inbox row can step aside. The key's next message then names it as Before. That message may carry
+// earlier skips in its own transaction. Otherwise it calls Await on Before, before it gets a row by any other statement. Await returns
+// true for nil, and false if an earlier message of the key must be delivered again first.
 type KeyPosition struct {
 	context.Context //nolint:containedctx // it is a context
 

@@ -2,6 +2,8 @@ package inboxstore
 
 // This file adds the refill of events that have already taken effect, for example to run them again after a handler's bug is fixed.
 // Their inbox rows would make them duplicates, so the refill replaces those rows. refill.go explains refills.
+//
+// The SQL function reopen_handled deletes a row only if its effect lies in the given past period, so a second run finds none.
 
 import (
 	"context"

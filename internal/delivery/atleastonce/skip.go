@@ -2,6 +2,9 @@ package atleastonce
 
 // A consumer may name its types. An event of another type never reaches the router, and the core skips it as it does in any consumer. But
 // its row gets the id that row_id.go chooses. So a skip never shares a row with another event that has the same event_id.
+//
+// A skip has no effect, so it may commit before the row of an earlier handled event. Its Before passes that event on to the key's next
+// message.
 
 import (
 	"errors"

@@ -1,7 +1,7 @@
 // Package stucknote shows operators the events that block their partition, and lets them set such an event aside.
 //
 // A stuck event has no inbox row that an operator could find. So its process keeps a note for it in the table inbox_stuck. Every 5 s, one
-// statement refreshes the notes of a topic, and returns those that an operator has set aside.
+// statement refreshes the notes of a topic, and returns those that an operator has set aside. An erasure clears a note's error.
 package stucknote
 
 import (

@@ -4,6 +4,8 @@
 // Dedup and DeadLetter of a chain that the user has built. The user's other middleware stands around those, and may turn a failure into an
 // ack. So an ack is passed on to the subscriber only if the inbox has the event, or if nothing has interrupted the delivery.
 //
+// A messageState in each message's context has the delivery.Handover, and tells the Subscription whether the inbox has stored the event.
+//
 // Read the files in this order:
 //
 //	subscription.go        emits a message, and passes its answer back

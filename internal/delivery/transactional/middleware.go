@@ -5,6 +5,7 @@ package transactional
 // failed events.
 //
 // The user's other middleware can interfere: it may turn an error into an ack, as PoisonQueue does. So Serve returns no error.
+// It answers the core's errors with a nack, so that a PoisonQueue in front cannot take the event.
 
 import (
 	"context"

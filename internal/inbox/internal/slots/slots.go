@@ -2,6 +2,7 @@
 //
 // A free slot goes to the waiting consumer that holds the fewest. The last free slot is kept for the consumers that hold none, so
 // a slow consumer cannot take them all. A lone consumer may. Retries and batches each take at most transport.Share of the slots.
+// A consumer's first retry and first three batches are exempt. Parked events count as retries. With Batch, each later attempt counts too.
 package slots
 
 import (
