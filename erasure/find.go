@@ -53,7 +53,7 @@ type sighting struct {
 	Hash      *string `json:"hash"` // of the payload, hexadecimal; nil = other consumers do not know the event by this id
 	OnBroker  bool    `json:"on_broker"`
 	consumer  string  // "" = not in the inbox
-	original  string  // the event that this one is a dead-letter record, a poison copy or a correction of
+	original  string  // the event that this one is a dead-letter record, a poison message or a correction of
 }
 
 // findEverywhere searches the tables and the archives until neither has another copy. The archives come second, so an event that a

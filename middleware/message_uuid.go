@@ -18,7 +18,7 @@ var errUUIDTooLate = fmt.Errorf("middleware: %w: %w: move IDFromUUID before Dead
 // does an event that both Watermill's forwarder and the relay have sent.
 //
 // One UUID on two topics is two events, because a service that passes a message on keeps its UUID. The later one gets a derived event_id.
-// A PoisonQueue's copy of a handled message is still a duplicate.
+// The poison message of a handled message is still a duplicate.
 //
 // The producer must give each event its own UUID. A message whose UUID is empty or not a valid event_id is left as it is. A message of
 // kafka.Subscriber also stays as it is if the Unmarshaler makes up a new UUID in each call.

@@ -1,5 +1,5 @@
 -- Finds the events of an aggregate, and the direct copies of some events. No index leads from an event to its dead letters, so this
--- reads the dead-letter records, the poison copies and the inbox rows that have content.
+-- reads the dead-letter records, the poison messages and the inbox rows that have content.
 -- $1 aggregate type and $2 id ('' = none), $3 event_ids, $4 whether to scan the outbox too,
 -- $5 the hash of the aggregate or null.
 -- Rows: event_id. Indexes: outbox_aggregate_version_key, outbox_timer_aggregate_idx, outbox_pkey, inbox_dead_idx, inbox_key_idx,
@@ -25,7 +25,7 @@ select event_id from {{schema}}.outbox
  where event_id like {{dead_letter_id}}
    and (metadata ->> 'original_event_id' in (select id from known)
         or metadata ->> 'original_aggregate_id' = nullif($2::text, '') and metadata ->> 'original_aggregate_type' = $1::text)
-union -- poison copies, as in package header.
+union -- poison messages, as in package header.
 select event_id
   from (select 'dead' union all select id_prefix from {{schema}}.outbox_copy) p(prefix)
  cross join lateral (select event_id, metadata from {{schema}}.outbox where event_id > prefix and event_id < prefix || 'g' offset 0) o

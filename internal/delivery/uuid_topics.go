@@ -55,7 +55,7 @@ func (u *uuidTopics) chooseTopicID(d *Delivery) error {
 
 const hasRowSQL = `select (select topic from {{schema}}.inbox where consumer = (select $1::text) and event_id = $2::text) is not distinct from $3::text`
 
-// notePoisonCopy leaves the original's topic in the row of a poison copy, which loses its headers when it is done. The original may
+// notePoisonCopy leaves the original's topic in the row of a poison message, which loses its headers when it is done. The original may
 // arrive later, and must not take that row for another event's. So the inbox's duplicate.sql and duplicates_batch.sql read topic_poisoned,
 // and count the row for that topic too. uuid is that of e's message.
 func (u *uuidTopics) notePoisonCopy(ctx context.Context, tx *sql.Tx, e inbox.Event, uuid string) error {
@@ -66,12 +66,12 @@ func (u *uuidTopics) notePoisonCopy(ctx context.Context, tx *sql.Tx, e inbox.Eve
 	}
 	query := postgres.Statement(notePoisonCopySQL, u.schema)
 	if _, err := tx.ExecContext(ctx, query, e.Consumer, e.ID, from); err != nil {
-		return failure.Infrastructure("note a poison copy", err)
+		return failure.Infrastructure("note a poison message", err)
 	}
 	return nil
 }
 
-// keepsGeneratedID reports whether a poison copy has its original's generated id. A pipeline's Publisher gives each copy its own.
+// keepsGeneratedID reports whether a poison message has its original's generated id. A pipeline's Publisher gives each one its own.
 func keepsGeneratedID(e inbox.Event) bool {
 	return header.IsGenerated(e.ID, e.Headers) && header.OriginalOf(e.ID, message.Metadata(e.Headers).Get) == ""
 }

@@ -2,14 +2,14 @@
 -- offset shows whether retention deleted the event. Once retention has deleted any event, rows without an offset cannot be checked.
 -- $1 snapshot, $2 topics of the outbox.
 -- One row: JSON {rows, place, findings}; place is null after the last page. Indexes: of each row outbox_pkey. For a derived id without
--- an offset inbox_pkey, and once the range of outbox_pkey that has the poison copies (header.CopyPrefix).
+-- an offset inbox_pkey, and once the range of outbox_pkey that has the poison messages (header.CopyPrefix).
 ), alone as materialized (
   select * from page
    where page.topic = any($2::text[]) and not exists (select from {{schema}}.outbox o where o.event_id = page.event_id offset 0)
 ), lost as (
   select * from alone page
    where pg_visible_in_snapshot(page.xid, (select $1::text::pg_snapshot))
-     -- A further delivery of a poison copy has a row with a derived id. Without an offset, only its payload leads to the copy.
+     -- A further delivery of a poison message has a row with a derived id. Without an offset, only its payload leads to the message.
      and case when page.kafka_offset is null and page.event_id like 'derived:%'
               then (page.topic, (select i.payload_hash from {{schema}}.inbox i where i.consumer = page.consumer and i.event_id = page.event_id))
                    in (select t.topic, sha256(coalesce(o.payload, ''))

@@ -1,7 +1,7 @@
 -- Looks records up in the outbox. The statement's snapshot is newer than the records, so an absent event cannot be a late commit.
 -- $1 snapshot. Of the records $2 topics, $3 partitions, $4 offsets, $5 event_ids (null = none that is valid), $6 keys (null = none
 -- that is text), $7 SHA-256 of the payloads as hexadecimal text (null = a tombstone), $8 aggregate types ('' = no aggregate), $9
--- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote, $13 the originals of poison copies ('' = none).
+-- aggregate ids, $10 versions, $11 event types, $12 the rows of copies that adopt wrote, $13 the originals of poison messages ('' = none).
 -- One row: JSON {positions, ahead, findings}; ahead has, for each partition, the first record whose event is not in the run.
 -- Indexes: outbox_pkey, outbox_aggregate_version_key, outbox_receipt_batch_pkey,
 -- ledger_resend_position_idx, outbox_parked_pkey, outbox_cleaned_pkey, each one probe a record, most of them only for records that
@@ -9,7 +9,7 @@
 with s as materialized (
   select $1::text::pg_snapshot as snapshot, (select count(*) from {{schema}}.outbox_shard) as shards
 ), u as materialized (
-  -- Other messages can inherit the header of a copy, so the row must confirm it.
+  -- Other messages can inherit the header of a poison message, so the row must confirm it.
   select u.topic, u.partition, u."offset", u.key, u.hash, u.aggregate_type, u.aggregate_id, u.aggregate_version, u.event_type, u.original,
          case when u.adopted_row <> '' and (select o.topic = u.topic and o.metadata ->> 'event_id' = u.event_id
                                               from {{schema}}.outbox o where o.event_id = u.adopted_row)
@@ -43,7 +43,7 @@ with s as materialized (
             and o.topic = u.topic and o.event_type = u.event_type offset 0) o on true
     left join lateral (select true as there from {{schema}}.outbox o where o.event_id = u.event_id offset 0) k on true
    where k.there is null
-     -- Another service may put back its poison copy of an event of this outbox.
+     -- Another service may put back its poison message of an event of this outbox.
      and not exists (select from {{schema}}.outbox o
                       where o.event_id = u.original and o.topic = u.topic
                         and coalesce(encode(sha256(o.payload), 'hex'), o.metadata #>> '{millrace_erased,sha256}') is not distinct from u.hash offset 0)

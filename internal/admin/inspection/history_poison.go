@@ -17,10 +17,10 @@ var poisonCopiesSQL string
 
 const derivedCopiesSQL = `select id_prefix from {{schema}}.outbox_copy where original = $1::text`
 
-// maxPoisonCopies is how many of an event's last poison copies a history shows.
+// maxPoisonCopies is how many of an event's last poison messages a history shows.
 const maxPoisonCopies = 20
 
-// readAllPoisonCopies includes the copies with derived ids, unless the role may not read outbox_copy.
+// readAllPoisonCopies includes the poison messages with derived ids, unless the role may not read outbox_copy.
 func (r *History) readAllPoisonCopies(ctx context.Context, db *sql.DB, schema string) error {
 	derived, err := collect[string](ctx, Search{DB: db, Schema: schema}, derivedCopiesSQL, r.EventID)
 	if unlessForbidden(err) != nil {
@@ -29,8 +29,8 @@ func (r *History) readAllPoisonCopies(ctx context.Context, db *sql.DB, schema st
 	return r.ReadPoisonCopies(ctx, db, schema, derived...)
 }
 
-// ReadPoisonCopies adds a step for each poison copy of the event. Its inbox row says only done, because PoisonQueue acks.
-// It finds a copy with a derived id only by its prefix. In a peer, such a copy appears among the events that this one has caused.
+// ReadPoisonCopies adds a step for each poison message of the event. Its inbox row says only done, because PoisonQueue acks.
+// It finds a message with a derived id only by its prefix. In a peer, such a message appears among the events that this one has caused.
 func (r *History) ReadPoisonCopies(ctx context.Context, db postgres.Querier, schema string, derived ...string) error {
 	statement := postgres.Statement(poisonCopiesSQL, schema)
 	prefixes := append(pq.StringArray{header.CopyPrefix(r.EventID)}, derived...)

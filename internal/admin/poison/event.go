@@ -1,6 +1,6 @@
 // Package poison tells which events Watermill's PoisonQueue has taken, and which of them were repaired since.
 //
-// PoisonQueue acks a failed event, so its inbox row says only done. The failure is known from its poison message, a copy in the outbox.
+// PoisonQueue acks a failed event, so its inbox row says only done. The failure is known from its poison message in the outbox.
 // That message is open until the event is requeued, or a refill has handled it again. It does not name the consumer that has failed,
 // so in doubt it stays open.
 package poison
@@ -23,7 +23,7 @@ func RefillCommand(eventID string) string {
 	return "millrace reconcile refill --handled --event " + suggest.ShellWord(eventID) + " --reason R --yes"
 }
 
-// Event is what the tables know of an event with poison copies. The zero Event was never poisoned.
+// Event is what the tables know of an event with poison messages. The zero Event was never poisoned.
 type Event struct {
 	Results []Result // one for each consumer that has the event, except those that have skipped it
 
@@ -37,7 +37,7 @@ type Copy struct {
 	at              time.Time
 	topic, failedOn string
 	subscriber      string // the Go type of the failed handler's subscriber
-	consumed        bool   // a consumer of the copy's topic has got the copy, and may have done the event's work
+	consumed        bool   // a consumer of the message's topic has got the message, and may have done the event's work
 	isPoison        bool
 	derived         bool // its id is derived from the event, so a second failure writes no second message
 }

@@ -26,10 +26,10 @@ var (
 	namedRefillsSQL string
 )
 
-// derivedSQL reads the whole table, which has rows only for copies with derived ids.
+// derivedSQL reads the whole table, which has rows only for poison messages with derived ids.
 const derivedSQL = `select original, id_prefix from {{schema}}.outbox_copy where original = any($1::text[])`
 
-// Read returns those of the events that have poison copies, by event_id. It leaves out what the role may not read: without an
+// Read returns those of the events that have poison messages, by event_id. It leaves out what the role may not read: without an
 // operator's privileges, it finds no Results.
 func Read(ctx context.Context, db postgres.Querier, schema string, ids ...string) (map[string]Event, error) {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !postgres.IsText(id) })
@@ -102,7 +102,7 @@ func (r *reader) readCopies(ctx context.Context, ids pq.StringArray) error {
 	return err
 }
 
-// prefixes returns the starts of the ids of the events' copies, and the event of each.
+// prefixes returns the starts of the ids of the events' poison messages, and the event of each.
 func (r *reader) prefixes(ctx context.Context, ids pq.StringArray) (originals, prefixes pq.StringArray, err error) {
 	for _, id := range ids {
 		originals = append(originals, id)
@@ -142,7 +142,7 @@ func (r *reader) readResults(ctx context.Context, ids pq.StringArray) error {
 	return err
 }
 
-// markConsumed notes which copies have reached a consumer of their own topic.
+// markConsumed notes which poison messages have reached a consumer of their own topic.
 func (r *reader) markConsumed(ctx context.Context) error {
 	copies := map[string]*Copy{} // by id
 	for _, e := range r.events {

@@ -3,9 +3,9 @@ package atleastonce
 // A nack does not say why the handler has failed, and an ack may come from a PoisonQueue. An ErrorNote in the message's context carries
 // these facts back. The pipeline's Middleware, middleware.Timeout and the pipeline's Publisher write to it.
 //
-// A PoisonQueue publishes a poison copy, and then acks. Either the copy is written and the ack counts, or the copy is dropped and the ack
-// is refused. If the copy were written and the event came again, the copy's repair would duplicate the effect. NotePoisoned chooses one of
-// the two, and judgeAck must agree with it.
+// A PoisonQueue publishes a poison message, and then acks. Either that is written and the ack counts, or it is dropped and the ack
+// is refused. If the poison message were written and the event came again, its repair would duplicate the effect. NotePoisoned chooses
+// one of the two, and judgeAck must agree with it.
 
 import (
 	"errors"
@@ -30,7 +30,7 @@ type ErrorNote struct {
 	err      atomic.Pointer[error] // the handler's result, if the pipeline's Middleware is on the router
 	late     atomic.Bool           // the handler has missed the deadline of a Timeout middleware
 	poisoned atomic.Bool           // a PoisonQueue has given the message to the pipeline's Publisher
-	copyKept atomic.Bool           // NotePoisoned has told that Publisher to write the copy, so the ack must count
+	copyKept atomic.Bool           // NotePoisoned has told that Publisher to write the poison message, so the ack must count
 
 	acked          <-chan struct{} // of the router's message
 	ended          <-chan struct{} // of the delivery's context
@@ -54,7 +54,8 @@ func ErrorNoteOf(msg *message.Message) *ErrorNote {
 // NotePoisoned notes that a PoisonQueue publishes a message, because it has failed on the topic failedOn. The Subscription cannot look at
 // the metadata itself, because a handler that calls Ack early may still be writing to it.
 //
-// comesAgain means that a Subscription has sent the message, and will refuse the PoisonQueue's ack. The caller must drop the copy.
+// comesAgain means that a Subscription has sent the message, and will refuse the PoisonQueue's ack.
+// The caller must then drop the poison message.
 func NotePoisoned(msg *message.Message, failedOn string) (comesAgain bool) {
 	note := ErrorNoteOf(msg)
 	if note == nil || note.topic != failedOn {
@@ -115,7 +116,7 @@ func (n *ErrorNote) NoteLate() { n.late.Store(true) }
 // ended is the error of the message's context, and timedOut says that the handler's own time limit has passed.
 func (n *ErrorNote) judgeAck(ended error, timedOut bool) error {
 	switch {
-	case n.copyKept.Load(): // the handler had failed before any stop, and the poison copy stands for the event now
+	case n.copyKept.Load(): // the handler had failed before any stop, and the poison message stands for the event now
 		return nil
 	case n.isStopping() && (ended != nil || n.hasFailed()): // handlers are advised to return an error on event.Stopping, and a PoisonQueue acks it
 		return delivery.ErrStopping

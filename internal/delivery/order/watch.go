@@ -199,7 +199,7 @@ type probe struct {
 // verdict returns why a call that returned no error must not commit. repeated means that a Deduplicator may have seen the event before.
 func (p *probe) verdict(e inbox.Event, repeated bool) error {
 	switch {
-	case p.poisonInTx && !p.hadTx: // the transaction holds the poisoned copy and nothing else
+	case p.poisonInTx && !p.hadTx: // the transaction holds the poison message and nothing else
 		return nil
 	case p.poisonInTx, p.poisoned && e.Replayed:
 		return event.Permanent(fmt.Errorf("middleware: the handler failed: %w", PoisonQueue.Misplaced()))

@@ -101,7 +101,7 @@ func (p *Publisher) isAway(ctx context.Context) bool {
 
 // forOneStatement prepares the messages for a single INSERT without a transaction. It returns nil if they need a transaction:
 //   - The list has too many messages or bytes.
-//   - A message may be a poison copy (poison.go). A statement before the INSERT then takes a lock that makes an erasure wait. This lock
+//   - A message may be a poison message (poison.go). A statement before the INSERT then takes a lock that makes an erasure wait. This lock
 //     must last until the INSERT has committed.
 //   - The caller has chosen an event_id. After a failure, the caller can ask outbox.Lookup whether this id was stored. Without a
 //     transaction, an INSERT that reaches the server late could still commit after Lookup has answered "no".

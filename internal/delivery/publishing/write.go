@@ -43,7 +43,7 @@ type draft struct {
 	// end it, because a repeat has the same ids and waits for it.
 	ownTx    bool
 	placed   bool   // place has made sure that the id belongs to the topic's shard (order.go)
-	original string // for a poison copy, the event_id of the event that failed first (poison.go); otherwise ""
+	original string // for a poison message, the event_id of the event that failed first (poison.go); otherwise ""
 	earlier  string // the id that renew must use next, because a Publish with an unknown outcome has used it (doubts.go)
 }
 

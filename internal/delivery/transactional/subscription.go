@@ -217,7 +217,7 @@ func (s *Subscription) ackCounts(state *messageState) bool {
 
 // RefusesPoisonAck is for a message that a PoisonQueue publishes, because it has failed on the topic failedOn. sent says whether a
 // Subscription has sent the message, and refuses whether that will refuse the PoisonQueue's ack. The event then comes again, so the caller
-// must drop the poison copy.
+// must drop the poison message.
 func RefusesPoisonAck(msg *message.Message, failedOn string) (refuses, sent bool) {
 	state := stateOf(msg.Context())
 	if state == nil || state.subscription.topic != failedOn {

@@ -27,7 +27,7 @@ func AsCause(eventID, uuid string, m message.Metadata) txcontext.Cause {
 }
 
 // Inherit makes msg name its cause, and gives it the cause's tenant, correlation id and trace context. Each value that msg has of its
-// own stays, and an empty tenant counts as its own. A poison copy stays as it is. A second call changes nothing.
+// own stays, and an empty tenant counts as its own. A poison message stays as it is. A second call changes nothing.
 func Inherit(msg *message.Message, cause *txcontext.Cause) {
 	if isPoisonCopy(msg, cause) {
 		return

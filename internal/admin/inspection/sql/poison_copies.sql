@@ -1,5 +1,5 @@
--- Lists the poison copies of an event. An erased copy has lost its handler and its error.
--- $1 event_id, $2 the prefixes of its copies' ids, $3 most copies.
+-- Lists the poison messages of an event. An erased message has lost its handler and its error.
+-- $1 event_id, $2 the prefixes of its poison messages' ids, $3 most messages.
 -- Rows: event_id, time, topic, whether it has left the topic of its failure, handler, error; the newest first. Index: outbox_pkey.
 select event_id, created_at, topic, {{poison}},
        coalesce(metadata ->> 'handler_poisoned', ''), coalesce(metadata ->> 'reason_poisoned', '')

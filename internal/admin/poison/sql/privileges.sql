@@ -1,5 +1,5 @@
 -- Says what this role may read. A refused statement would abort the caller's transaction.
--- No parameters. One row: whether it may read copies, the list of copies with derived ids, and refills. Indexes: the catalog's.
+-- No parameters. One row: whether it may read poison messages, the list of those with derived ids, and refills. Indexes: the catalog's.
 with readable as materialized (
   select wanted.relation || '.' || attname as name
     from unnest(array['outbox', 'outbox_copy', 'inbox', 'inbox_topic', 'audit']) wanted (relation)
