@@ -5,7 +5,6 @@ import (
 	_ "embed"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/lib/pq"
 
@@ -18,8 +17,6 @@ import (
 var (
 	//go:embed sql/readers.sql
 	readersSQL string
-	//go:embed sql/stranded.sql
-	strandedSQL string
 	//go:embed sql/left_in_inbox.sql
 	leftInInboxSQL string
 )
@@ -61,10 +58,14 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source,
 			j.report.notef(`If the groups %q are gone, or their consumers have other names, copy nothing. Only run "millrace retention %s --reason rollback".`,
 				unstarted, forget)
 		}
+		advice, copying, err := j.wayToOldCode(ctx, on, s, r, unstarted)
+		if err != nil {
+			return err
+		}
 		j.report.problemf("%s %d sent events of topic %s, and the old code would never get them. Run Millrace's consumer until it has finished them. "+
-			"If its handler keeps failing, stop it, and save the events with the statement below. Handle them by hand, or copy them to the old table as in "+
-			`docs/guides/adopt.md#a-consumer-is-behind. Then run "millrace retention %s --reason rollback", and repeat the rollback.`+
-			"\ncreate table unfinished as %s;", who, events, r.topic, forget, query)
+			"If its handler keeps failing, stop it and all relays, and save the events with the statement below. %s "+
+			`Then run "millrace retention %s --reason rollback", and repeat the rollback. See docs/guides/adopt.md#a-consumer-is-behind.`+
+			"\ncreate table unfinished as %s;%s", who, events, r.topic, advice, forget, query, copying)
 	}
 	return nil
 }
@@ -97,13 +98,6 @@ func (j *job) examineRolledBack(ctx context.Context, c catalog, s source, own []
 		}
 	}
 	return nil
-}
-
-// stranded returns the query for a reader's events, in one line.
-func (j *job) stranded(r reader) string {
-	_, query, _ := strings.Cut(strandedSQL, "\nselect")
-	return strings.NewReplacer("{{consumer}}", pq.QuoteLiteral(r.consumer), "{{topic}}", pq.QuoteLiteral(r.topic), "{{cursor}}", r.cursor, "{{first}}", r.first).
-		Replace(j.sql("select " + strings.Join(strings.Fields(query), " ")))
 }
 
 // noteLeftInInbox names the events that no broker delivers again. On another broker, waiting events are no problem, because

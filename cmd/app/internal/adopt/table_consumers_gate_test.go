@@ -4,6 +4,7 @@ package adopt_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -40,6 +41,23 @@ func TestARollbackWithoutKafkaStrandsNothingOfAFailingConsumer(t *testing.T) {
 			require.Equal(testkit.Promise(t), "d e", s.unreadBy("audit"))
 		})
 	}
+}
+
+func TestARollbackWithoutKafkaGuessesNoGroupForAConsumerWithAnotherName(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.consumeAlone(false, "count(*) = 6 from millrace.inbox", map[string]error{
+		"audit.2": nil, "billing.2": event.RetryAfter(errors.New("a bug"), time.Hour),
+	})
+	problem := s.run(3, rollingBack()...).Problems[0]
+	require.Contains(t, problem, "replace GROUP")
+	_, err := s.db.ExecContext(t.Context(), strings.Split(problem, "\n")[2])
+	require.ErrorContains(t, err, `syntax error at or near "GROUP"`)
+
+	s.follow(strings.Replace(problem, "(GROUP)", "('billing')", 1))
+	s.run(0, rollingBack()...)
+	require.Equal(testkit.Promise(t), "b c", s.unreadBy("billing"))
+	require.Empty(testkit.Promise(t), s.unreadBy("audit"))
 }
 
 func TestARollbackWithoutKafkaOnlyNamesDeadLetters(t *testing.T) {
@@ -81,5 +99,7 @@ func TestARollbackWithoutKafkaStrandsNothingOfATableThatWentBackEarlier(t *testi
 
 	publish("mail")
 	s.consumeAlone(true, "count(*) = 6 from millrace.inbox", map[string]error{"audit": nil, "billing": nil})
-	require.Contains(t, s.run(3, rollingBack()...).text, "No consumer has read 1 sent events of topic mail")
+	refused = s.run(3, rollingBack()...)
+	require.Contains(t, refused.text, "No consumer has read 1 sent events of topic mail")
+	require.NotContains(t, refused.text, "offset_acked", "the old code uses that table again, so its groups must skip no row")
 }

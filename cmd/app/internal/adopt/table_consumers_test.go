@@ -2,7 +2,6 @@ package adopt_test
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -25,6 +24,7 @@ func TestARollbackWithoutKafkaStrandsNothingIfNoConsumerHasStarted(t *testing.T)
 	s.follow(refused.Problems[0])
 	s.run(0, rollingBack()...)
 	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
+	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("audit"))
 }
 
 func TestARollbackWithoutKafkaStrandsNothingOfAGroupWhoseConsumerNeverStarted(t *testing.T) {
@@ -62,6 +62,7 @@ func TestARollbackReadsOnlyTheStatesOfUnreadEvents(t *testing.T) {
 	problem := s.run(3, rollingBack()...).Problems[0]
 	_, query, found := strings.Cut(problem, "create table unfinished as ")
 	require.True(t, found, problem)
+	query, _, _ = strings.Cut(query, "\n")
 	s.exec("insert into " + table + ` (uuid, payload, metadata, transaction_id)
 		select 'later' || n, '{}', '{}', pg_current_xact_id() from generate_series(1, 2000) n`)
 	s.exec("analyze millrace.outbox")
@@ -116,13 +117,11 @@ func (s *shop) consumeAlone(atLeastOnce bool, until string, consumers map[string
 	s.await(until)
 }
 
-// follow takes the steps of a refusal, with the guide's statements for the group billing.
+// follow takes the steps of a refusal.
 func (s *shop) follow(problem string) {
-	guide, err := os.ReadFile("../../../../docs/guides/adopt.md")
-	require.NoError(s.t, err)
-	copying := regexp.MustCompile("(?s)```sql(.*?)```").FindStringSubmatch(string(guide))[1]
-	s.exec(regexp.MustCompile(`create table .*;`).FindString(problem))
-	s.exec(strings.NewReplacer("watermill_orders", table, "watermill_offsets_orders", offsets).Replace(copying))
+	for _, statements := range strings.Split(problem, "\n")[1:] {
+		s.exec(statements)
+	}
 	s.run(0, strings.Fields(regexp.MustCompile(`"millrace (retention .*?)"`).FindStringSubmatch(problem)[1])...)
 }
 
