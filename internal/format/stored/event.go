@@ -22,7 +22,7 @@ import (
 const (
 	// NameKey is where Watermill's cqrs marshalers put the name of an event.
 	NameKey = "name"
-	// adoptedRowKey marks a poison message or requeued message that the command adopt has written. Its metadata has the id of the
+	// adoptedRowKey marks a poison or requeued message that the command adopt has written. Its metadata has the id of the
 	// original.
 	adoptedRowKey = "adopted_row"
 )

@@ -27,7 +27,7 @@ type twins struct {
 	mixed    bool             // the handled records have different keys
 }
 
-// changingKeys is the metadata that can differ between a record and its requeued message.
+// changingKeys is the metadata that can differ between a record and the message that a requeuer has made of it.
 var changingKeys = []string{requeuer.RetriesKey, delay.DelayedForKey, delay.DelayedUntilKey, event.TraceparentKey, event.TracestateKey}
 
 // likeness is the same for twins and for their records in the consumer's topic.

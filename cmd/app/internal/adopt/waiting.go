@@ -162,7 +162,7 @@ func (m *marking) readWaiting(ctx context.Context, tx *sql.Tx, poison map[identi
 	return n, err
 }
 
-// readReturned adds the messages whose requeued message the old consumer has not read. No table has them any more.
+// readReturned adds the requeued messages that the old consumer has not read. No table has them any more.
 func (m *marking) readReturned(ctx context.Context, poison map[identity]*poisoned) error {
 	_, err := m.read(ctx, m.topics[0], func(partition int32, _ int64) int64 { return m.next[partition] }, func(r *kgo.Record) error {
 		if !isRequeued(r) || !m.failedHere(headers(r), false) {
