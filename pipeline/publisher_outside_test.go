@@ -103,11 +103,14 @@ func TestAHandlerThatPublishesWithoutAContextWaitsForADeploy(t *testing.T) {
 		result func(refusal error) error
 		config handlers.ConsumerConfig
 		text   string
+		inner  func(context.Context, *sql.DB, func(context.Context, *sql.Tx) error) error // the transaction around Publish, if any
 	}{
-		"returns the refusal": {result: func(refusal error) error { return refusal }},
-		"hides it":            {result: func(error) error { return nil }},
-		"fails for good":      {result: func(error) error { return event.Permanent(errSoldOut) }, text: "sold out"},
-		"in a batch":          {result: func(error) error { return nil }, config: handlers.ConsumerConfig{Batch: 10}},
+		"returns the refusal":               {result: func(refusal error) error { return refusal }},
+		"hides it":                          {result: func(error) error { return nil }},
+		"fails for good":                    {result: func(error) error { return event.Permanent(errSoldOut) }, text: "sold out"},
+		"in a batch":                        {result: func(error) error { return nil }, config: handlers.ConsumerConfig{Batch: 10}},
+		"hides the result of JoinTx":        {result: func(error) error { return nil }, inner: outbox.JoinTx},
+		"hides the result of IndependentTx": {result: func(error) error { return nil }, inner: outbox.IndependentTx},
 		"behind a Recoverer": {
 			result: func(error) error { return nil },
 			config: handlers.ConsumerConfig{Middleware: []message.HandlerMiddleware{middleware.Recoverer}},
@@ -122,6 +125,9 @@ func TestAHandlerThatPublishesWithoutAContextWaitsForADeploy(t *testing.T) {
 					return nil
 				}
 				runs.Add(1)
+				if c.inner != nil {
+					return c.result(c.inner(msg.Context(), m.db, func(context.Context, *sql.Tx) error { return notify(m.p) }))
+				}
 				return c.result(notify(m.p))
 			}, c.config, m.p.Middleware)
 			m.writeKeys(m.topic, "a", "b")

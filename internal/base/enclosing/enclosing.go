@@ -17,7 +17,7 @@ import (
 	"github.com/millrace-go/millrace/event"
 )
 
-// ErrOutside is the error of a refused Publish, and of the transaction around it. It begins with the remedy, because tables cut long errors.
+// ErrOutside is the error of a refused Publish, and of the transactions around it. It begins with the remedy, because tables cut long errors.
 var ErrOutside = fmt.Errorf("give the message its function's context, with message.NewMessageWithContext or CopyWithContext. "+
 	"Inside a handler or JoinTx, it would otherwise survive a rollback. If it must, or is for another database, "+
 	"publish it inside outbox.IndependentTx with that call's context: %w", event.ErrNoTx)
@@ -31,24 +31,35 @@ var refusals = struct {
 }{waiting: map[string][]uint64{}}
 
 // Run calls fn, which is a user's function in a transaction. If Refuse has failed inside fn, the result matches ErrOutside, even if fn
-// has hidden that error. It also matches fn's own error. A refusal counts only for the innermost Run.
-//
-//go:noinline
-func Run(fn func() error) (err error) {
-	before := refusals.latest.Load()
-	defer func() { // after a panic too, or its refusals would stay in the map
-		switch {
-		case refusals.latest.Load() == before, !takeRefusals(before), errors.Is(err, ErrOutside):
-		case err == nil:
-			err = ErrOutside
-		default:
-			err = fmt.Errorf("%w; also: %w", err, ErrOutside)
+// has hidden that error. It also matches fn's own error. Each Run further out fails too, because its function may hide that result.
+func Run(fn func() error) error {
+	before, returned := refusals.latest.Load(), false
+	defer func() {
+		if !returned { // after a panic, its refusals would stay in the map
+			takeRefusals(before)
 		}
 	}()
-	return call(fn)
+	err := mark(fn)
+	returned = true
+	if !takeRefusals(before) {
+		return err
+	}
+	_ = Refuse() // for the next Run further out, if there is one
+	switch {
+	case errors.Is(err, ErrOutside):
+		return err
+	case err == nil:
+		return ErrOutside
+	}
+	return fmt.Errorf("%w; also: %w", err, ErrOutside)
 }
 
-// call gives Run one return address, whatever the compiler makes of the call of fn.
+// mark is the frame that shows a running function of Run.
+//
+//go:noinline
+func mark(fn func() error) error { return call(fn) }
+
+// call gives mark one return address, whatever the compiler makes of the call of fn.
 //
 //go:noinline
 func call(fn func() error) error { return fn() }
@@ -56,7 +67,7 @@ func call(fn func() error) error { return fn() }
 // inRun is that return address.
 var inRun = func() uintptr {
 	var address [1]uintptr
-	_ = Run(func() error {
+	_ = mark(func() error {
 		runtime.Callers(3, address[:]) // skips Callers, this function and call
 		return nil
 	})
@@ -87,6 +98,9 @@ func isInRun() bool {
 
 // takeRefusals removes this goroutine's refusals with a number above before, and reports whether there were any.
 func takeRefusals(before uint64) bool {
+	if refusals.latest.Load() == before {
+		return false
+	}
 	id := goroutine()
 	refusals.mu.Lock()
 	defer refusals.mu.Unlock()

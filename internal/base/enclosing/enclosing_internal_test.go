@@ -29,7 +29,7 @@ func elsewhere[T any](f func() T) T {
 
 // If this fails after an upgrade of Go, the runtime describes its stacks in another way.
 func TestGoShowsTheCallersAndTheGoroutine(t *testing.T) {
-	require.Equal(t, "github.com/millrace-go/millrace/internal/base/enclosing.Run", runtime.FuncForPC(inRun-1).Name())
+	require.Equal(t, "github.com/millrace-go/millrace/internal/base/enclosing.mark", runtime.FuncForPC(inRun-1).Name())
 	_, err := strconv.ParseUint(goroutine(), 10, 64)
 	require.NoError(t, err)
 	require.NotEqual(t, goroutine(), elsewhere(goroutine))
@@ -39,18 +39,20 @@ func TestGoShowsTheCallersAndTheGoroutine(t *testing.T) {
 	}
 }
 
-func TestARefusalFailsOnlyItsOwnRun(t *testing.T) {
+func TestARefusalFailsOnlyTheRunsAroundIt(t *testing.T) {
 	nothing := func() error { return nil }
 	require.NoError(t, Run(func() error {
 		require.NoError(t, elsewhere(Refuse))
 		require.ErrorIs(t, elsewhere(func() error { return Run(hide) }), ErrOutside)
-		require.ErrorIs(t, Run(hide), ErrOutside)
 		return nil
 	}))
 	require.ErrorIs(t, Run(func() error {
+		require.ErrorIs(t, Run(hide), ErrOutside)
+		return nil
+	}), ErrOutside)
+	require.ErrorIs(t, Run(func() error {
 		require.Error(t, Refuse())
 		require.NoError(t, Run(nothing))
-		require.ErrorIs(t, Run(hide), ErrOutside)
 		return nil
 	}), ErrOutside)
 	require.Panics(t, func() { _ = Run(func() error { panic(Refuse()) }) })
