@@ -92,6 +92,8 @@ var signs = []struct {
 	{DeadLetter, "/delivery.(*Settler).Deliver", ""},
 	{DeadLetter, "/millrace/middleware.DeadLetter.Middleware-fm", ""},
 	{Dedup, "/millrace/middleware.Dedup.Middleware-fm", ""},
+	{Dedup, "/millrace/pipeline.(*Pipeline).Middleware-fm", ""},
+	{Dedup, "/millrace/router.(*Router).Middleware-fm", ""},
 }
 
 // Func is a middleware or a handler.
