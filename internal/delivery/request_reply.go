@@ -99,7 +99,7 @@ func (r *effectRun) withReply(ctx context.Context, tx *sql.Tx, msg *message.Mess
 		}
 		forgetRows = scope.Rows.Savepoint()
 	}
-	produced, err := r.callHandler(msg)
+	produced, err := r.callHandler(ctx, tx, msg)
 	r.replies.failed = err != nil
 	send := r.replies.errorReply.Load()
 	switch {

@@ -81,10 +81,17 @@ func (w *Watch) Report(kinds Kind, consumer string) {
 	}
 }
 
+// Called is what a handler with its middleware has left.
+type Called struct {
+	Produced []*message.Message
+	// Poisoned means that the handler has failed, and that the transaction holds a PoisonQueue's message and nothing else. It may commit.
+	Poisoned bool
+}
+
 // Call calls the handler with its middleware. The context of msg carries the transaction.
-func (w *Watch) Call(msg *message.Message, e inbox.Event) (produced []*message.Message, err error) {
+func (w *Watch) Call(msg *message.Message, e inbox.Event) (called Called, err error) {
 	if refusal := w.refusal.Load(); refusal != nil {
-		return nil, *refusal
+		return Called{}, *refusal
 	}
 	ended := w.ended.Load()
 	isEarlyCall := !ended && w.calls.Load() < idleCalls
@@ -93,15 +100,15 @@ func (w *Watch) Call(msg *message.Message, e inbox.Event) (produced []*message.M
 		return w.watched(msg, e, &probe{})
 	}
 	if ended {
-		produced, err = w.inner(msg)
+		called.Produced, err = w.inner(msg)
 	} else {
-		produced, err = w.watched(msg, e, &probe{sleeps: true})
+		called, err = w.watched(msg, e, &probe{sleeps: true})
 	}
 	if poisonedInThisCall := hasPoisonReason(msg); poisonedInThisCall && err == nil {
 		w.found.Store(true) // the next delivery shows what happens
-		return nil, redeliveryError(PoisonQueue)
+		return Called{}, redeliveryError(PoisonQueue)
 	}
-	return produced, err
+	return called, err
 }
 
 func hasPoisonReason(msg *message.Message) bool {
@@ -118,7 +125,7 @@ func (w *Watch) Applied(e inbox.Event) {
 	}
 }
 
-func (w *Watch) watched(msg *message.Message, e inbox.Event, p *probe) (produced []*message.Message, err error) {
+func (w *Watch) watched(msg *message.Message, e inbox.Event, p *probe) (called Called, err error) {
 	p.Context, p.kinds, p.unseen = msg.Context(), w.outermost, w.outermost
 	msg.SetContext(p)
 	defer func() { // a handler that panics has passed the Deduplicator too
@@ -126,9 +133,11 @@ func (w *Watch) watched(msg *message.Message, e inbox.Event, p *probe) (produced
 		defer p.mu.Unlock()
 		w.Report(p.kinds, e.Consumer)
 		w.planNextCalls(p, err)
-		err = w.judge(p, e, len(produced) > 0, err)
+		err = w.judge(p, e, len(called.Produced) > 0, err)
+		called.Poisoned = err == nil && p.poisonInTx
 	}()
-	return w.inner(msg)
+	called.Produced, err = w.inner(msg)
+	return called, err
 }
 
 // planNextCalls decides from one watched call and its error how Call watches the next ones. The caller holds p.mu.
