@@ -45,7 +45,7 @@ func checkResult[R any](step string) error {
 		return nil
 	}
 	if lost := lostInJSON(reflect.TypeFor[R](), map[reflect.Type]bool{}); lost != "" {
-		return fmt.Errorf("call %s returns %s, but JSON cannot keep %s: return a type whose fields are all exported, or tag the field `json:\"-\"`",
+		return fmt.Errorf("call %s returns %s, but JSON cannot keep %s: change that, or tag the field `json:\"-\"` if you do not need it",
 			step, nameOf[R](), lost)
 	}
 	return nil
