@@ -19,7 +19,7 @@ var (
 	errUncertain = errors.New("their inbox rows were deleted, or the mirror lacks them, or the backup is from another id of the topic: check these records yourself")
 	errRepeats   = errors.New("retention or a purge deleted inbox rows there: unless you intend that, stop the consumer and reset the group to the end of the range")
 	errRewound   = errors.New("the inbox drops each event that it has as a duplicate: to handle events again, run `millrace reconcile refill --handled`; " +
-		"to rebuild from the whole past, give the consumer a new name")
+		"to rebuild from the whole past, give the consumer a new name; after a kill before the group's first commit, do nothing")
 	errStale    = errors.New("the database has restarted or was restored: after a restore, run `millrace reconcile run`; if effects were lost, " + repeats)
 	errUnplaced = errors.New("the rows were deleted under another or an unknown id of the topic: unless the topic was recreated, stop the consumer and reset the group past them")
 )

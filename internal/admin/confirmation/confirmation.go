@@ -58,7 +58,7 @@ func Check(given, current string) error {
 	case givenCount != count:
 		return fmt.Errorf("%w: %s would change, not %s", ErrChanged, count, cmp.Or(givenCount, `""`))
 	case !hasDigest:
-		return fmt.Errorf("%w, for all that a count shows: confirm with the preview's whole value", ErrChanged)
+		return fmt.Errorf("a count cannot show whether %w: confirm with the preview's whole value", ErrChanged)
 	}
 	return fmt.Errorf("%w, although they are as many", ErrChanged)
 }
