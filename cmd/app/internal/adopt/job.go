@@ -219,7 +219,11 @@ func (r *report) print(a *command.App) error {
 		a.Say("%s", skipped)
 	}
 	for _, problem := range r.Problems {
-		a.Say("Problem: %s", problem)
+		text, statements, hasStatements := strings.Cut(problem, "\n")
+		a.Say("Problem: %s", text)
+		if hasStatements {
+			a.Progress().Verbatim(statements)
+		}
 	}
 	switch {
 	case r.unfinished != "":

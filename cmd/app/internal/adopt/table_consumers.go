@@ -63,7 +63,7 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source,
 			return err
 		}
 		j.report.problemf("%s %d sent events of topic %s, and the old code would never get them. Run Millrace's consumer until it has finished them. "+
-			"If its handler keeps failing, stop it and all relays, and save the events with the statement below. %s "+
+			"If its handler keeps failing, stop it and all relays, and save the events with the first statement below. %s "+
 			`Then run "millrace retention %s --reason rollback", and repeat the rollback. See docs/guides/adopt.md#a-consumer-is-behind.`+
 			"\ncreate table unfinished as %s;%s", who, events, r.topic, advice, forget, query, copying)
 	}

@@ -50,12 +50,32 @@ func TestARollbackWithoutKafkaGuessesNoGroupForAConsumerWithAnotherName(t *testi
 		"audit.2": nil, "billing.2": event.RetryAfter(errors.New("a bug"), time.Hour),
 	})
 	problem := s.run(3, rollingBack()...).Problems[0]
-	require.Contains(t, problem, "replace GROUP")
+	require.Contains(t, problem, "replace each GROUP")
 	_, err := s.db.ExecContext(t.Context(), strings.Split(problem, "\n")[2])
 	require.ErrorContains(t, err, `syntax error at or near "GROUP"`)
 
-	s.follow(strings.Replace(problem, "(GROUP)", "('billing')", 1))
+	s.follow(strings.ReplaceAll(problem, "(GROUP)", "('billing')"))
 	s.run(0, rollingBack()...)
+	require.Equal(testkit.Promise(t), "b c", s.unreadBy("billing"))
+	require.Empty(testkit.Promise(t), s.unreadBy("audit"))
+}
+
+func TestTheCopyForOneGroupSkipsNoRowsOfAnEarlierCopy(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	bug := event.RetryAfter(errors.New("a bug"), time.Hour)
+	s.consumeAlone(false, "count(*) = 6 from millrace.inbox", map[string]error{"audit": bug, "billing": bug})
+	problems := s.run(3, rollingBack()...).Problems
+	require.Len(t, problems, 2)
+	s.follow(problems[0])
+	second := strings.Split(problems[1], "\n")
+	s.exec(second[1])
+	_, err := s.db.ExecContext(t.Context(), second[2])
+	require.ErrorContains(t, err, "let the old code handle them")
+	require.Equal(testkit.Promise(t), "b c", s.unreadBy("audit"))
+
+	s.exec("update " + offsets + ` set offset_acked = (select max("offset") from ` + table + ") where consumer_group = 'audit'")
+	s.exec(second[2])
 	require.Equal(testkit.Promise(t), "b c", s.unreadBy("billing"))
 	require.Empty(testkit.Promise(t), s.unreadBy("audit"))
 }

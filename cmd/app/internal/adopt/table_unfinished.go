@@ -21,7 +21,7 @@ var (
 	copyUnfinishedSQL string
 )
 
-// unknownGroup is a reserved word, so the statements fail until the operator has replaced it.
+// unknownGroup is a reserved word, so the statement fails until the operator has replaced it.
 const unknownGroup = "GROUP"
 
 // stranded returns the query for a reader's events.
@@ -30,9 +30,9 @@ func (j *job) stranded(r reader) string {
 		Replace(j.sql(inOneLine(strandedSQL)))
 }
 
-// wayToOldCode says how the old code gets a reader's events from the table unfinished. statements begins with a line break, and is empty
-// if Millrace cannot write them for s. unstarted has the groups of s whose consumers have never started.
-func (j *job) wayToOldCode(ctx context.Context, on postgres.Querier, s source, r reader, unstarted []string) (advice, statements string, err error) {
+// wayToOldCode says how the old code gets a reader's events from the table unfinished. statement begins with a line break, and is empty
+// if Millrace cannot write it for s. unstarted has the groups of s whose consumers have never started.
+func (j *job) wayToOldCode(ctx context.Context, on postgres.Querier, s source, r reader, unstarted []string) (advice, statement string, err error) {
 	if !s.adopted() || s.kind != kindOffset || s.rules.PlainTopic != r.topic {
 		return "Handle them by hand, and drop that table.", "", nil
 	}
@@ -40,16 +40,26 @@ func (j *job) wayToOldCode(ctx context.Context, on postgres.Querier, s source, r
 	if err != nil {
 		return "", "", err
 	}
-	advice = "Copy them to the old table with the line after it."
+	advice = "Copy them to the old table with the second statement."
 	var groups []string
 	for _, name := range r.groupsAmong(all.names(), unstarted) {
 		groups = append(groups, pq.QuoteLiteral(name))
 	}
 	if len(groups) == 0 {
-		advice += " There, replace " + unknownGroup + " with the quoted name of the group that needs them."
+		advice += " There, replace each " + unknownGroup + " with the quoted name of the group that needs them."
 		groups = []string{unknownGroup}
 	}
-	return advice, "\n" + strings.Replace(j.on(s, inOneLine(copyUnfinishedSQL)), "{{groups}}", strings.Join(groups, ", "), 1), nil
+	block := strings.ReplaceAll(j.on(s, inOneLine(copyUnfinishedSQL)), "{{groups}}", strings.Join(groups, ", "))
+	return advice, "\n" + doStatement(block), nil
+}
+
+// doStatement returns the statement that runs a block of PL/pgSQL. The block stays readable, and no name in it can end its quotes.
+func doStatement(block string) string {
+	quote := "$$"
+	for strings.Contains(block, quote) {
+		quote = "$q" + quote[1:]
+	}
+	return "do " + quote + " " + block + " " + quote + ";"
 }
 
 // groupsAmong returns the groups that need the reader's events, or nil if its name does not tell.

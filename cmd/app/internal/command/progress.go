@@ -91,6 +91,11 @@ func (p *Progress) Say(format string, args ...any) {
 	_, _ = fmt.Fprintln(p, wrap(Printable(fmt.Sprintf(format, args...)), p.width)) // there is nowhere to report a failed write
 }
 
+// Verbatim is Say without line breaks of its own, which could change the quoted text of a statement that a person copies.
+func (p *Progress) Verbatim(text string) {
+	_, _ = fmt.Fprintln(p, Printable(text)) // there is nowhere to report a failed write
+}
+
 // Write writes whole lines above the progress line.
 func (p *Progress) Write(lines []byte) (int, error) {
 	p.mu.Lock()

@@ -1,7 +1,11 @@
--- A refusal prints these statements, and an operator runs them. They copy the events of stranded.sql from the table unfinished to an
+-- A refusal prints this block, and an operator runs it. It copies the events of stranded.sql from the table unfinished to an
 -- imported table of plain messages. The listed groups get the rows, and all others skip them.
-begin;
+begin
 alter table {{table}} disable trigger millrace_adopt;
+if exists (select from {{table}} m, {{offsets}} g where g.consumer_group not in ({{groups}})
+              and (m.transaction_id, m."offset") > (g.last_processed_transaction_id, coalesce(g.offset_acked, 0))) then
+  raise 'another group would skip rows that it has not handled: let the old code handle them, and run this statement again';
+end if;
 insert into {{table}} (uuid, payload, metadata, transaction_id)
 select coalesce(metadata ->> 'millrace_uuid', event_id), {{body}},
        jsonb_strip_nulls(jsonb_build_object('event_id', event_id, 'event_type', nullif(event_type, ''),
@@ -12,4 +16,4 @@ select coalesce(metadata ->> 'millrace_uuid', event_id), {{body}},
 update {{offsets}} set offset_acked = (select max("offset") from {{table}}) where consumer_group not in ({{groups}});
 alter table {{table}} enable trigger millrace_adopt;
 drop table unfinished;
-commit;
+end
