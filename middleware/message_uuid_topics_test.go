@@ -77,3 +77,30 @@ func TestAPoisonCopyThatArrivesBeforeItsOriginalIsTheSameEvent(t *testing.T) {
 		require.Equal(testkit.Promise(t), 2, r.effects())
 	})
 }
+
+// joiningPublisher asks for each message's transaction, as the outbox does.
+type joiningPublisher struct{ message.Publisher }
+
+func (joiningPublisher) Publish(_ string, messages ...*message.Message) error {
+	if _, ok := event.TxFromContext(messages[0].Context()); !ok {
+		return event.ErrNoTx
+	}
+	return nil
+}
+
+func TestAPoisonMessageThatIsPoisonedAgainStaysTheEventOfItsOriginal(t *testing.T) {
+	aloneAndInBatches(t, func(t *testing.T, r *rig, dedup middleware.Dedup, _ *testkit.Log) {
+		poisonQueue, err := stock.PoisonQueue(joiningPublisher{}, "given-up")
+		require.NoError(t, err)
+		original := message.NewMessage("u-1", []byte("{}"))
+		poison := original.Copy()
+		poison.Metadata[stock.PoisonedTopicKey] = "placed"
+		fail := withoutEvents(func(*message.Message) error { return errFailed })
+		_, err = middleware.IDFromUUID(dedup.Middleware(poisonQueue(fail)))(from(t.Context(), "retries", poison))
+		require.NoError(t, err)
+		require.Equal(t, 1, r.rows("done"))
+
+		r.byUUID(dedup, write)("placed", original)
+		require.Zero(testkit.Promise(t), r.effects())
+	})
+}

@@ -26,8 +26,8 @@ var (
 	originalReplaceSQL string
 )
 
-const markPoisonedSQL = `update {{schema}}.inbox set headers = jsonb_build_object('` + header.PoisonedRowKey + `', 'true') ` +
-	`where consumer = (select $1::text) and event_id = $2::text`
+const markPoisonedSQL = `update {{schema}}.inbox set headers = coalesce(headers, '{}') || ` +
+	`jsonb_build_object('` + header.PoisonedRowKey + `', 'true') where consumer = (select $1::text) and event_id = $2::text`
 
 // replaceOriginals closes the originals of a correction, so that neither a retry, a replay nor a late delivery handles them any more.
 // It returns true if the correction is needless, because an original or another correction of one has taken effect.

@@ -81,7 +81,7 @@ func (w *Watch) Report(kinds Kind, consumer string) {
 	}
 }
 
-// Called is what a handler with its middleware has left.
+// Called is the result of a handler with its middleware.
 type Called struct {
 	Produced []*message.Message
 	// Poisoned means that the handler has failed, and that the transaction holds a PoisonQueue's message and nothing else. It may commit.

@@ -19,7 +19,7 @@ with known as materialized (
                 case when i.headers ->> 'aggregate_version' ~ '^[0-9]{1,18}$' then (i.headers ->> 'aggregate_version')::bigint else 0 end,
                 i.created_at, i.headers ->> 'tenant', convert_to(i.headers ->> 'partition_key', 'UTF8'), i.record_key, i.state, {{inbox_filter}}, null
            from known k cross join lateral (select * from {{schema}}.inbox where consumer = k.consumer and event_id = wanted.id limit 1) i
-          order by i.headers is null, i.consumer limit 1)
+          order by i.headers is null, i.headers -> 'millrace_poisoned' is not null, i.consumer limit 1)
           limit 1) e
    where matches
    order by created_at desc, event_id
