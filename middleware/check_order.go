@@ -18,8 +18,9 @@ var ErrOrder = order.ErrOrder
 // AddMiddleware: the router's middleware, then the handler's.
 //
 // It refuses Watermill's Deduplicator and InstantAck anywhere, and Retry, PoisonQueue, DeadLetter, IgnoreErrors and Duplicator after
-// Dedup or a pipeline's Middleware. It does not recognise middleware that you wrapped in a function of your own. Call it although Dedup
-// checks the order at run time: Dedup misses some unsafe orders, for example if a middleware starts a goroutine.
+// Dedup or a pipeline's Middleware. It assumes that the handlers have a transaction, and does not recognise middleware that you wrapped
+// in a function of your own. Call it although Dedup checks the order at run time: Dedup misses some unsafe orders, for example if a
+// middleware starts a goroutine.
 func CheckOrder(chain ...message.HandlerMiddleware) error {
 	var errs []error
 	unsafe := order.Deduplicator | order.InstantAck

@@ -94,6 +94,7 @@ var signs = []struct {
 	{Dedup, "/millrace/middleware.Dedup.Middleware-fm", ""},
 	{Dedup, "/millrace/pipeline.(*Pipeline).Middleware-fm", ""},
 	{Dedup, "/millrace/router.(*Router).Middleware-fm", ""},
+	{Dedup, "/millrace/millracetest.(*Kit).Middleware-fm", ""},
 }
 
 // Func is a middleware or a handler.
