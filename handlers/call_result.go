@@ -45,7 +45,7 @@ func checkResult[R any](step string) error {
 		return nil
 	}
 	if lost := lostInJSON(reflect.TypeFor[R](), map[reflect.Type]bool{}); lost != "" {
-		return fmt.Errorf("call %s returns %s, but JSON cannot keep %s: change that, or tag the field `json:\"-\"` if you do not need it",
+		return fmt.Errorf("call %s returns %s, but JSON cannot keep %s: use a type that JSON keeps, or tag the field `json:\"-\"` if you do not need it",
 			step, nameOf[R](), lost)
 	}
 	return nil

@@ -61,7 +61,7 @@ type record struct {
 	aggregateType, id string
 	version           int64
 	eventType         string
-	adoptedRow        string // the outbox row of a poison message or requeued copy, which has the event_id of its original
+	adoptedRow        string // the outbox row of a poison or requeued message, which has the event_id of its original
 	original          string // the event that the record is a poison message of
 	named             bool   // it matches one of Config.Producers
 	transactional     bool

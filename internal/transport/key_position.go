@@ -12,8 +12,8 @@ import (
 // this one is answered. It is the message's context.
 //
 // A message that only waits for its inbox row can step aside. The key's next message then names it as Before. That message may carry
-// earlier skips in its own transaction. Otherwise it calls Await on Before, before it gets a row by any other statement. Await returns
-// true for nil, and false if an earlier message of the key must be delivered again first.
+// earlier skips in its own transaction. Otherwise it waits for Before, with gather.Member.Await, before it gets a row by any other
+// statement. That wait fails if an earlier message of the key must be delivered again first.
 type KeyPosition struct {
 	context.Context //nolint:containedctx // it is a context
 

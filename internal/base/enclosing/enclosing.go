@@ -31,7 +31,8 @@ var refusals = struct {
 }{waiting: map[string][]uint64{}}
 
 // Run calls fn, which is a user's function in a transaction. If Refuse has failed inside fn, the result matches ErrOutside, even if fn
-// has hidden that error. It also matches fn's own error. Each Run further out fails too, because its function may hide that result.
+// has hidden that error. It also matches fn's own error.
+// Unless fn panics, each Run further out on this goroutine fails too, because its function may hide that result.
 func Run(fn func() error) error {
 	before, returned := refusals.latest.Load(), false
 	defer func() {
@@ -74,7 +75,7 @@ var inRun = func() uintptr {
 	return address[0]
 }()
 
-// Refuse returns ErrOutside if Run is among its callers, and makes that Run fail. Otherwise it returns nil.
+// Refuse returns ErrOutside if Run is among its callers, and makes each such Run fail. Otherwise it returns nil.
 func Refuse() error {
 	if !isInRun() {
 		return nil
