@@ -58,3 +58,12 @@ func TestLongWorkShowsProgressAndShortWorkDoesNot(t *testing.T) {
 		})
 	}
 }
+
+func TestANarrowTerminalWrapsAMessageButNoStatement(t *testing.T) {
+	const statement = "select 'a group with a long name'"
+	var said, verbatim strings.Builder
+	(&Progress{w: &said, width: 20}).Say(statement)
+	(&Progress{w: &verbatim, width: 20}).Verbatim(statement)
+	require.NotContains(t, said.String(), statement)
+	require.Equal(t, statement+"\n", verbatim.String())
+}
