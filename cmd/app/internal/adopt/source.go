@@ -204,7 +204,8 @@ func (j *job) on(s source, template string) string {
 		payload, body = "convert_to(m.payload::text, 'UTF8')", "convert_from(body, 'UTF8')::"+s.payloadType
 	}
 	return strings.NewReplacer("{{table}}", s.quoted, "{{offsets}}", s.rules.Offsets, "{{pending}}", pending, "{{age}}", age,
-		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body).Replace(j.sql(template))
+		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body,
+		"{{message}}", inOneLine(messageSQL)).Replace(j.sql(template))
 }
 
 // inChange runs the transaction of an import or rollback. These run one at a time, because they share functions.

@@ -31,6 +31,8 @@ var (
 	unsentCountsSQL string
 	//go:embed sql/give_back.sql
 	giveBackSQL string
+	//go:embed sql/message.sql
+	messageSQL string
 )
 
 const (

@@ -32,7 +32,11 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source,
 	if alone, err := eventlog.InUse(ctx, on, j.config.Schema); err != nil || !alone {
 		return err
 	}
-	unstarted, err := j.groupsWithoutConsumer(ctx, on, s)
+	groups, err := j.groupsOf(ctx, on, s)
+	if err != nil {
+		return err
+	}
+	unstarted, err := j.groupsWithoutConsumer(ctx, on, s, groups)
 	if err != nil {
 		return err
 	}
@@ -58,10 +62,7 @@ func (j *job) examineReaders(ctx context.Context, on postgres.Querier, s source,
 			j.report.notef(`If the groups %q are gone, or their consumers have other names, copy nothing. Only run "millrace retention %s --reason rollback".`,
 				unstarted, forget)
 		}
-		advice, copying, err := j.wayToOldCode(ctx, on, s, r, unstarted)
-		if err != nil {
-			return err
-		}
+		advice, copying := j.wayToOldCode(s, r, groups, unstarted)
 		j.report.problemf("%s %d sent events of topic %s, and the old code would never get them. Run Millrace's consumer until it has finished them. "+
 			"If its handler keeps failing, stop it and all relays, and save the events with the first statement below. %s "+
 			`Then run "millrace retention %s --reason rollback", and repeat the rollback. See docs/guides/adopt.md#a-consumer-is-behind.`+

@@ -47,6 +47,17 @@ func TestARollbackWithoutKafkaStrandsNothingOfAGroupWhoseConsumerNeverStarted(t 
 	}
 }
 
+func TestTheOldCodeGetsASentEventAsAnOperatorHasEditedIt(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.exec(`insert into millrace.audit (actor, action, subject, reason, detail) values ('ann', 'outbox.edit', 'b', 'a wrong account',
+		'{"event_id": "b", "differences": [{"field": "metadata.account", "after": null}, {"field": "metadata.guest", "after": "bob"}]}')`)
+	s.consumeAlone(false, "true", nil)
+	s.follow(s.run(3, rollingBack()...).Problems[0])
+	require.Equal(testkit.Promise(t), "a=ann b=bob c=ann", s.value(`string_agg(uuid || '=' || concat(metadata ->> 'account', metadata ->> 'guest'), ' ' order by "offset")
+		from `+table+` where uuid <> 'old'`))
+}
+
 func TestARollbackWithoutKafkaAcceptsConsumersThatAreNotNamedLikeTheirGroups(t *testing.T) {
 	t.Parallel()
 	s := importedAlone(t)

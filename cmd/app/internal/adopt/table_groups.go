@@ -84,13 +84,9 @@ func (j *job) requireLevelGroups(ctx context.Context, tx postgres.Querier, s sou
 
 // groupsWithoutConsumer lists the groups of a plain table whose consumers have never started, although another consumer has.
 // A consumer is named like its group. Where the names cannot tell, each group needs one consumer of any name.
-func (j *job) groupsWithoutConsumer(ctx context.Context, on postgres.Querier, s source) ([]string, error) {
+func (j *job) groupsWithoutConsumer(ctx context.Context, on postgres.Querier, s source, all tableGroups) ([]string, error) {
 	if s.rules.PlainTopic == "" {
 		return nil, nil
-	}
-	all, err := j.groupsOf(ctx, on, s)
-	if err != nil {
-		return nil, err
 	}
 	consumers, err := texts(ctx, on, j.sql(consumersSQL), s.rules.PlainTopic)
 	if err != nil || len(consumers) == 0 {

@@ -4,14 +4,11 @@ package adopt
 // gives those events to the old code.
 
 import (
-	"context"
 	_ "embed"
 	"slices"
 	"strings"
 
 	"github.com/lib/pq"
-
-	"github.com/millrace-go/millrace/internal/database/postgres"
 )
 
 var (
@@ -31,14 +28,10 @@ func (j *job) stranded(r reader) string {
 }
 
 // wayToOldCode says how the old code gets a reader's events from the table unfinished. statement begins with a line break, and is empty
-// if Millrace cannot write it for s. unstarted has the groups of s whose consumers have never started.
-func (j *job) wayToOldCode(ctx context.Context, on postgres.Querier, s source, r reader, unstarted []string) (advice, statement string, err error) {
+// if Millrace cannot write it for s. all are the groups of s, and unstarted those whose consumers have never started.
+func (j *job) wayToOldCode(s source, r reader, all tableGroups, unstarted []string) (advice, statement string) {
 	if !s.adopted() || s.kind != kindOffset || s.rules.PlainTopic != r.topic {
-		return "Handle them by hand, and drop that table.", "", nil
-	}
-	all, err := j.groupsOf(ctx, on, s)
-	if err != nil {
-		return "", "", err
+		return "Handle them by hand, and drop that table.", ""
 	}
 	advice = "Copy them to the old table with the second statement."
 	var groups []string
@@ -50,7 +43,7 @@ func (j *job) wayToOldCode(ctx context.Context, on postgres.Querier, s source, r
 		groups = []string{unknownGroup}
 	}
 	block := strings.ReplaceAll(j.on(s, inOneLine(copyUnfinishedSQL)), "{{groups}}", strings.Join(groups, ", "))
-	return advice, "\n" + doStatement(block), nil
+	return advice, "\n" + doStatement(block)
 }
 
 // doStatement returns the statement that runs a block of PL/pgSQL. The block stays readable, and no name in it can end its quotes.

@@ -7,12 +7,8 @@ if exists (select from {{table}} m, {{offsets}} g where g.consumer_group not in 
   raise 'another group would skip rows that it has not handled: let the old code handle them, and run this statement again';
 end if;
 insert into {{table}} (uuid, payload, metadata, transaction_id)
-select coalesce(metadata ->> 'millrace_uuid', event_id), {{body}},
-       jsonb_strip_nulls(jsonb_build_object('event_id', event_id, 'event_type', nullif(event_type, ''),
-         'event_kind', kind, 'event_version', event_version::text, 'tenant', tenant, 'partition_key', partition_key,
-         'aggregate_type', aggregate_type, 'aggregate_id', aggregate_id, 'aggregate_version', aggregate_version::text) || metadata),
-       {{next}}
-  from unfinished, lateral (select payload as body) b order by position;
+select plain_uuid, {{body}}, headers, {{next}}
+  from unfinished o, {{schema}}.edits_of(o.event_id) edits, lateral (select o.payload as body) b, {{message}} order by position;
 update {{offsets}} set offset_acked = (select max("offset") from {{table}}) where consumer_group not in ({{groups}});
 alter table {{table}} enable trigger millrace_adopt;
 drop table unfinished;
