@@ -82,3 +82,15 @@ func TestAParkedEventIsShownAsRunningWhileItIsClaimed(t *testing.T) {
 	require.Contains(t, s.get("failures?state=parked"), ">Running<")
 	require.NotContains(t, s.get("event?id=waits"), ">Running<")
 }
+
+// A poison queue inside the transaction leaves a row whose only header is a mark.
+func TestAForeignEventIsDescribedByTheRowThatHasItsHeaders(t *testing.T) {
+	t.Parallel()
+	s := &site{t: t}
+	s.db, s.dsn = testkit.MigratedDatabase(t)
+	s.exec(`insert into millrace.inbox (consumer, event_id, state, topic, payload_hash, record_key, headers)
+		values ('audit', 'foreign', 'done', 'payments', '', null, '{"millrace_poisoned": "true"}'),
+		       ('billing', 'foreign', 'dead', 'payments', '', 'card-7', '{"event_type": "CardDeclined"}')`)
+	s.serve(s.db, console.Config{})
+	require.Contains(t, s.get("search?key=card-7"), "CardDeclined")
+}
