@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -69,6 +70,7 @@ type source struct {
 	quoted, schema, name string
 	visible              bool
 	kind, payloadType    string
+	uuidLength           int
 	argument             string // of the trigger; "" = not adopted
 	fires                bool
 	home                 string // the schema whose outbox the trigger writes to
@@ -99,7 +101,7 @@ type catalog struct{ messages, offsets []source }
 
 func readCatalog(ctx context.Context, on postgres.Querier) (c catalog, err error) {
 	all, err := postgres.Collect(ctx, on, func(s *source) []any {
-		return []any{&s.quoted, &s.schema, &s.name, &s.visible, &s.kind, &s.payloadType, &s.argument, &s.fires, &s.home}
+		return []any{&s.quoted, &s.schema, &s.name, &s.visible, &s.kind, &s.payloadType, &s.argument, &s.fires, &s.home, &s.uuidLength}
 	}, tablesSQL)
 	for _, s := range all {
 		if s.kind == kindGroups {
@@ -203,9 +205,9 @@ func (j *job) on(s source, template string) string {
 	if s.payloadType != "bytea" {
 		payload, body = "convert_to(m.payload::text, 'UTF8')", "convert_from(body, 'UTF8')::"+s.payloadType
 	}
+	message := strings.ReplaceAll(inOneLine(messageSQL), "{{uuid_length}}", strconv.Itoa(s.uuidLength))
 	return strings.NewReplacer("{{table}}", s.quoted, "{{offsets}}", s.rules.Offsets, "{{pending}}", pending, "{{age}}", age,
-		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body,
-		"{{message}}", inOneLine(messageSQL)).Replace(j.sql(template))
+		"{{state}}", state, "{{next}}", next, "{{payload}}", payload, "{{body}}", body, "{{message}}", message).Replace(j.sql(template))
 }
 
 // inChange runs the transaction of an import or rollback. These run one at a time, because they share functions.

@@ -58,6 +58,38 @@ func TestTheOldCodeGetsASentEventAsAnOperatorHasEditedIt(t *testing.T) {
 		from `+table+` where uuid <> 'old'`))
 }
 
+func TestTheOldCodeGetsALongUUIDIfItsColumnHasRoom(t *testing.T) {
+	t.Parallel()
+	sent, unsent := strings.Repeat("s", 37), strings.Repeat("u", 37)
+	for column, want := range map[string]string{"text": "2", "varchar(37)": "2", "varchar(36)": "0"} {
+		t.Run(column, func(t *testing.T) {
+			t.Parallel()
+			s := importedAlone(t)
+			s.exec("alter table " + table + " alter uuid type " + column)
+			const write = `insert into millrace.outbox (event_id, topic, payload) values ($1, $2, '{}')`
+			s.exec(write, sent, s.topic)
+			s.consumeAlone(false, "true", nil)
+			s.exec(write, unsent, s.topic)
+			s.follow(s.run(3, rollingBack()...).Problems[0])
+			s.run(0, rollingBack()...)
+			long := "count(*) from " + table + " where length(metadata ->> 'event_id') = 37"
+			require.Equal(testkit.Promise(t), "2", s.value(long))
+			require.Equal(t, want, s.value(long+" and uuid = metadata ->> 'event_id'"))
+		})
+	}
+}
+
+func TestAnUnreadableRowDoesNotPreventTheCopyForOneGroup(t *testing.T) {
+	t.Parallel()
+	s := importedAlone(t)
+	s.exec("insert into " + table + ` (uuid, payload, metadata, transaction_id) values ('odd', '{}', '{"account": 7}', pg_current_xact_id())`)
+	s.consumeAlone(false, "count(*) = 3 from millrace.inbox", map[string]error{"audit": nil})
+	s.follow(s.run(3, rollingBack()...).Problems[0])
+	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
+	require.Equal(testkit.Promise(t), "odd", s.value("string_agg(uuid, ' ') from "+table+", "+offsets+
+		` where consumer_group = 'audit' and (transaction_id, "offset") > (last_processed_transaction_id, offset_acked)`))
+}
+
 func TestARollbackWithoutKafkaAcceptsConsumersThatAreNotNamedLikeTheirGroups(t *testing.T) {
 	t.Parallel()
 	s := importedAlone(t)

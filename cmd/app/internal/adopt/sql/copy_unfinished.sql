@@ -3,8 +3,8 @@
 begin
 alter table {{table}} disable trigger millrace_adopt;
 if exists (select from {{table}} m, {{offsets}} g where g.consumer_group not in ({{groups}})
-              and (m.transaction_id, m."offset") > (g.last_processed_transaction_id, coalesce(g.offset_acked, 0))) then
-  raise 'another group would skip rows that it has not handled: let the old code handle them, and run this statement again';
+              and m.transaction_id = g.last_processed_transaction_id and m."offset" > coalesce(g.offset_acked, 0)) then
+  raise 'another group would skip rows that it has not handled: let the old code handle them, and repeat this statement before you run those of another consumer';
 end if;
 insert into {{table}} (uuid, payload, metadata, transaction_id)
 select plain_uuid, {{body}}, headers, {{next}}
