@@ -237,7 +237,7 @@ var bugs = []bug{
 	},
 	{
 		name: "a count that confirms anything", what: "a purge deletes more rows than --confirm names",
-		edits:     []edit{{"cmd/app/internal/command/confirmation.go", `if f.Confirm == "" || f.DryRun {`, "if !f.Yes || f.DryRun {"}},
+		edits:     []edit{{"internal/admin/confirmation/confirmation.go", "case given == Any, given == current:", `case given != "":`}},
 		scenarios: []scenario{in("./cmd/app/internal/cli", "TestInboxIsCountedAndPurgedOutsideTheDedupWindow")},
 	},
 	{

@@ -99,7 +99,7 @@ func (j *job) confirm(examined *report) error {
 	}
 	current := confirmation.Counted(examined.Pending, facts...)
 	j.report.Offer = j.confirmation.Offer(current)
-	return j.confirmation.Compare(func() (string, error) { return current, nil })
+	return j.confirmation.Compare(current)
 }
 
 func (j *job) audit(ctx context.Context, on postgres.Executor, action, subject string, detail map[string]any) error {
