@@ -193,13 +193,14 @@ func (j *job) on(s source, template string) string {
 		// Only a search for poison messages continues without the offsets. It counts each plain one as waiting.
 		pending = `strpos(m.metadata::text, '"topic_poisoned"') > 0`
 	case s.kind == kindOffset:
-		last := func(column string) string {
+		slowest := func(column string) string {
 			return "coalesce((select " + column + " from " + s.rules.Offsets + " order by last_processed_transaction_id, offset_acked limit 1), '0')"
 		}
-		// A returned row gets the last forwarded transaction id. With the rollback's own id, it would sort behind the
-		// later rows of a writer whose transaction began earlier.
-		age, state, next = "m.transaction_id", "transaction_id", last("last_processed_transaction_id")
-		pending = `(m.transaction_id, m."offset") > (` + next + ", " + last("offset_acked") + ")"
+		pending = `(m.transaction_id, m."offset") > (` + slowest("last_processed_transaction_id") + ", " + slowest("offset_acked") + ")"
+		age, state = "m.transaction_id", "transaction_id"
+		// A returned row gets the transaction id of the foremost group, which would never read a lower one. With the rollback's
+		// own id, the row would sort behind the later rows of a writer whose transaction began earlier.
+		next = "coalesce((select last_processed_transaction_id from " + s.rules.Offsets + " order by 1 desc limit 1), '0')"
 	}
 	payload, body := "m.payload", "body"
 	if s.payloadType != "bytea" {
@@ -227,16 +228,22 @@ func (j *job) inChange(ctx context.Context, s source, work func(*sql.Tx) error) 
 	})
 }
 
-// lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects,
-// publishes and acknowledges in one transaction. So no row is between Kafka and its acknowledgement under this lock.
-func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error {
-	tables, locks := []string{s.quoted}, "lock table {{table}} in "+mode+" mode"
+// locks returns the statements that keep a table's writers and subscribers out, and the tables that they lock.
+func (s source) locks(mode string) (locks string, tables []string) {
+	locks, tables = "lock table {{table}} in "+mode+" mode", []string{s.quoted}
 	if s.kind == kindOffset {
 		// The subscriber of v2 locks no row, so only the strongest lock waits for it.
 		// A subscriber that waits for the lock has an older snapshot. The update makes its SELECT FOR UPDATE fail, so it starts again.
 		tables = append(tables, s.rules.Offsets)
 		locks = "lock table {{offsets}} in access exclusive mode; " + locks + "; update {{offsets}} set offset_acked = offset_acked"
 	}
+	return locks, tables
+}
+
+// lock waits for open writers and for the old forwarder's batch, and then keeps both out. Watermill's subscriber selects,
+// publishes and acknowledges in one transaction. So no row is between Kafka and its acknowledgement under this lock.
+func (j *job) lock(ctx context.Context, tx *sql.Tx, s source, mode string) error {
+	locks, tables := s.locks(mode)
 	if _, err := tx.ExecContext(ctx, "set local lock_timeout = '"+postgres.Milliseconds(j.lockTimeout)+"'; savepoint unlocked"); err != nil {
 		return err
 	}

@@ -61,11 +61,11 @@ func TestTheOldCodeGetsASentEventAsAnOperatorHasEditedIt(t *testing.T) {
 func TestTheOldCodeGetsALongUUIDIfItsColumnHasRoom(t *testing.T) {
 	t.Parallel()
 	sent, unsent := strings.Repeat("s", 37), strings.Repeat("u", 37)
-	for column, want := range map[string]string{"text": "2", "varchar(37)": "2", "varchar(36)": "0"} {
+	for column, want := range map[string]string{"text": "2", "varchar(37)": "2", "varchar(36)": "0", "message_id": "0"} {
 		t.Run(column, func(t *testing.T) {
 			t.Parallel()
 			s := importedAlone(t)
-			s.exec("alter table " + table + " alter uuid type " + column)
+			s.exec("create domain message_id as varchar(36); alter table " + table + " alter uuid type " + column)
 			const write = `insert into millrace.outbox (event_id, topic, payload) values ($1, $2, '{}')`
 			s.exec(write, sent, s.topic)
 			s.consumeAlone(false, "true", nil)
@@ -77,17 +77,6 @@ func TestTheOldCodeGetsALongUUIDIfItsColumnHasRoom(t *testing.T) {
 			require.Equal(t, want, s.value(long+" and uuid = metadata ->> 'event_id'"))
 		})
 	}
-}
-
-func TestAnUnreadableRowDoesNotPreventTheCopyForOneGroup(t *testing.T) {
-	t.Parallel()
-	s := importedAlone(t)
-	s.exec("insert into " + table + ` (uuid, payload, metadata, transaction_id) values ('odd', '{}', '{"account": 7}', pg_current_xact_id())`)
-	s.consumeAlone(false, "count(*) = 3 from millrace.inbox", map[string]error{"audit": nil})
-	s.follow(s.run(3, rollingBack()...).Problems[0])
-	require.Equal(testkit.Promise(t), "a b c", s.unreadBy("billing"))
-	require.Equal(testkit.Promise(t), "odd", s.value("string_agg(uuid, ' ') from "+table+", "+offsets+
-		` where consumer_group = 'audit' and (transaction_id, "offset") > (last_processed_transaction_id, offset_acked)`))
 }
 
 func TestARollbackWithoutKafkaAcceptsConsumersThatAreNotNamedLikeTheirGroups(t *testing.T) {

@@ -42,7 +42,9 @@ func (j *job) wayToOldCode(s source, r reader, all tableGroups, unstarted []stri
 		advice += " There, replace each " + unknownGroup + " with the quoted name of the group that needs them."
 		groups = []string{unknownGroup}
 	}
-	block := strings.ReplaceAll(j.on(s, inOneLine(copyUnfinishedSQL)), "{{groups}}", strings.Join(groups, ", "))
+	locks, _ := s.locks("share row exclusive")
+	block := j.on(s, strings.ReplaceAll(inOneLine(copyUnfinishedSQL), "{{locks}}", locks))
+	block = strings.ReplaceAll(block, "{{groups}}", strings.Join(groups, ", "))
 	return advice, "\n" + doStatement(block)
 }
 

@@ -9,8 +9,9 @@ select format('%I.%I', n.nspname, c.relname), n.nspname, c.relname, pg_table_is_
   join pg_namespace n on n.oid = c.relnamespace
  cross join lateral (
        select array_agg(attname::text) as names, min(format_type(atttypid, null)) filter (where attname = 'payload') as payload,
-              min(atttypmod - 4) filter (where attname = 'uuid' and atttypmod > 0) as uuid_length
-         from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped) a
+              min(nullif(greatest(atttypmod, typtypmod), -1) - 4) filter (where attname = 'uuid') as uuid_length
+         from pg_attribute join pg_type on pg_type.oid = atttypid
+        where attrelid = c.oid and attnum > 0 and not attisdropped) a
   left join pg_trigger t on t.tgrelid = c.oid and t.tgname = 'millrace_adopt'
   left join pg_proc p on p.oid = t.tgfoid
   left join pg_namespace home on home.oid = p.pronamespace
