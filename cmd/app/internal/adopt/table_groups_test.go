@@ -11,7 +11,8 @@ import (
 
 // A row that Millrace cannot read stays in the imported table. The groups move apart if the old code of only one of them handles it.
 const (
-	writeOddRow  = "insert into " + table + ` (uuid, payload, metadata, transaction_id) values ('odd', '{}', '{"account": 7}', pg_current_xact_id())`
+	writeOddRow = "insert into " + table + ` (uuid, payload, metadata, transaction_id)
+		values ('odd', '{}', '{"_watermill_delayed_until": "soon"}', pg_current_xact_id())`
 	handleOddRow = "update " + offsets + ` set (last_processed_transaction_id, offset_acked) = (select transaction_id, "offset" from ` + table +
 		" where uuid = 'odd') where consumer_group = $1"
 )
@@ -39,7 +40,7 @@ func TestTheCopyReachesAGroupThatIsBehind(t *testing.T) {
 	s, copying := aboutToCopyForBilling(t)
 	s.exec(handleOddRow, "audit")
 	s.exec(copying)
-	require.Equal(testkit.Promise(t), "odd a b c", s.allUnreadBy("billing"))
+	require.Equal(testkit.Promise(t), "a b c odd", s.allUnreadBy("billing"))
 	require.Empty(testkit.Promise(t), s.allUnreadBy("audit"))
 }
 
@@ -57,7 +58,7 @@ func TestTheCopyForAGroupThatIsAheadWaitsForTheOthers(t *testing.T) {
 	require.Empty(testkit.Promise(t), s.allUnreadBy("audit"))
 }
 
-func TestTheCopyPassesAGroupThatIsBehindWithNothingToRead(t *testing.T) {
+func TestAGroupThatIsBehindWithNothingToReadSkipsTheCopy(t *testing.T) {
 	t.Parallel()
 	s, copying := aboutToCopyForBilling(t)
 	s.exec(handleOddRow, "billing")
@@ -83,6 +84,23 @@ func TestTheCopyWaitsForTheBatchOfAnOldSubscriber(t *testing.T) {
 	s.awaitLockWait()
 	require.NoError(t, batch.Commit())
 	require.ErrorContains(t, <-copied, "let the old code handle them")
+}
+
+func TestTheCopyRefusesAGroupThatTheTableLacks(t *testing.T) {
+	t.Parallel()
+	s, copying := aboutToCopyForBilling(t)
+	_, err := s.db.ExecContext(t.Context(), strings.ReplaceAll(copying, "'billing'", "'Billing'"))
+	require.ErrorContains(t, err, "no group of that name")
+	require.Equal(testkit.Promise(t), "3", s.value("count(*) from unfinished"))
+}
+
+func TestTheCopyReachesTheFirstGroupOfATable(t *testing.T) {
+	t.Parallel()
+	s, copying := aboutToCopyForBilling(t)
+	s.exec("truncate " + table + ", " + offsets)
+	s.exec(copying)
+	s.exec("insert into " + offsets + " values ('billing', 0, '0')")
+	require.Equal(testkit.Promise(t), "a b c", s.allUnreadBy("billing"))
 }
 
 // aboutToCopyForBilling returns a table with the row odd, and the statement that copies the events a, b and c for the group billing.
